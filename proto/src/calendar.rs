@@ -1,6 +1,6 @@
 //! Dates of the proleptic Gregorian calendar as days since 1970-01-01, for any year. Year 0 is 1 BC.
 
-/// Days since 1970-01-01. `month` is 1-12; a `day` outside the month counts on.
+/// Days since 1970-01-01. `month` is 1-12. A `day` outside the month counts into the neighbouring months.
 #[must_use]
 #[inline]
 pub fn days_of(year: i64, month: u32, day: u32) -> i64 {

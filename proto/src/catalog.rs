@@ -1,7 +1,13 @@
-//! The catalog's nouns. Meta owns and changes them; everyone else reads them through a `CatalogView`.
+//! The objects of the catalog. Meta owns and changes them; all others read them through a `CatalogView`.
 
 use crate::compression::Compression;
-use crate::ids::{CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Incarnation, NodeId, ProducerId, Slot, TableId};
+use crate::constraint::{Constraint, Generated, GeneratedKind};
+use crate::ids::{
+    CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, Slot, TableId,
+};
+use crate::job::Job;
+use crate::object::Object;
+use crate::role::{Access, Role};
 use crate::schema::TableSchema;
 use crate::time::{TimeRange, TimeUs};
 
@@ -11,7 +17,7 @@ pub const CHUNK_INTERVAL_US_DEFAULT: i64 = 7 * crate::time::US_PER_DAY;
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Table {
     pub id: TableId,
-    /// SQL schema, `public` unless said.
+    /// SQL schema, `public` by default.
     pub namespace: String,
     pub name: String,
     pub schema: TableSchema,
@@ -19,70 +25,85 @@ pub struct Table {
     pub group: GroupId,
     /// Wanted number of copies of each chunk.
     pub replication_factor: u16,
-    /// Version at which the table came to be.
+    /// Catalog version at which the table was created.
     pub created: CatalogVersion,
+    pub constraints: Vec<Constraint>,
+    /// Greatest id that a column has ever had. It is not reused, since files still contain dropped columns under their
+    /// ids.
+    pub last_column: ColumnId,
+    pub generated: Vec<Generated>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TableKind {
-    /// One chunk over all of time, kept whole (a reference table).
+    /// A reference table: one chunk for all of time, kept whole.
     Reference,
     Hypertable(Hypertable),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Hypertable {
-    /// TimescaleDB's hypertable_id: a small number of its own.
+    /// TimescaleDB's hypertable_id, a small number that only hypertables have.
     pub id: u32,
     pub time_column: ColumnId,
     /// Width of a chunk, in [`TimeUs`] units of the time column.
     pub chunk_interval_us: i64,
+    /// Widths of the chunks of earlier times, in the order of time.
+    pub past_intervals: Vec<PastInterval>,
     /// Hash dimensions, in order.
     pub space: Vec<SpaceDimension>,
-    /// `None`: compression is not enabled.
+    /// Compression settings; `None` when compression is not enabled.
     pub compression: Option<Compression>,
+}
+
+/// The width that chunks had before it was changed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PastInterval {
+    /// End of the last chunk that could have this width.
+    pub before: TimeUs,
+    pub chunk_interval_us: i64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SpaceDimension {
     pub column: ColumnId,
-    /// Cells that the hash is cut into; the product over all dimensions is the group's slot count.
+    /// Number of cells into which the hash is divided. The product over all dimensions is the group's number of slots.
     pub cells: u32,
 }
 
-/// Tables whose slots lie together: equal space-key types and cell counts.
+/// Tables whose equal slots lie on the same nodes: their space keys have the same types and numbers of cells.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PlacementGroup {
     pub id: GroupId,
-    /// Names of the space-key types with their cell counts: what makes two hypertables share a group.
+    /// Types of the space keys with their numbers of cells. Hypertables with equal keys share a group.
     pub key: String,
     pub replication_factor: u16,
-    /// Nodes that new chunks of each slot are put on, primary first; one entry per slot.
+    /// Nodes for new chunks of each slot, the primary first. One entry per slot.
     pub slots: Vec<Vec<NodeId>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Chunk {
     pub id: ChunkId,
-    /// Chunks are relations to SQL clients.
+    /// OID of the chunk, which is a relation to SQL clients.
     pub oid: u32,
     pub table: TableId,
     pub slot: Slot,
     pub range: TimeRange,
     pub epoch: Epoch,
     pub primary: NodeId,
-    /// Holds the primary.
+    /// Replicas in sync, including the primary.
     pub in_sync: Vec<NodeId>,
     pub followers: Vec<NodeId>,
     pub state: ChunkState,
-    /// On each of its nodes the chunk lies so many shards behind the one of its slot.
+    /// Number of shards by which the chunk's shard on each node lies after the shard of its slot.
     pub shard_turn: u32,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkState {
     Active,
-    /// Gone for every statement of this version or a newer one (R14); the files wait for older snapshots.
+    /// Invisible to every statement of this version or a newer one (R14). The files are kept for older snapshots.
     Dropping,
 }
 
@@ -108,9 +129,9 @@ pub struct Node {
     pub role: NodeRole,
     /// `host:port` of the node-to-node service.
     pub address: String,
-    /// `host:port` of SQL, access nodes only.
+    /// `host:port` for SQL clients; access nodes only.
     pub sql_address: Option<String>,
-    /// User's name for it: `dn1`; unique per role.
+    /// The name that the user gave the node, such as `dn1`. Unique per role.
     pub name: String,
     pub incarnation: Incarnation,
     /// Shards of a data node, 0 for an access node.
@@ -123,7 +144,7 @@ pub enum NodeState {
     Live,
     /// No heartbeat for longer than allowed.
     Dead,
-    /// On its way out: takes no new chunks.
+    /// Being removed: gets no new chunks.
     Draining,
 }
 
@@ -153,6 +174,10 @@ pub enum Noun {
     Chunk(Chunk),
     Node(Node),
     Setting(Setting),
+    Object(Object),
+    Role(Role),
+    Access(Access),
+    Job(Job),
 }
 
 /// Key of an object of the catalog.
@@ -163,6 +188,12 @@ pub enum NounKey {
     Chunk(ChunkId),
     Node(NodeId),
     Setting(String),
+    /// By oid.
+    Object(u32),
+    Role(RoleId),
+    /// By the oid of the object.
+    Access(u32),
+    Job(JobId),
 }
 
 impl Noun {
@@ -174,11 +205,15 @@ impl Noun {
             Self::Chunk(chunk) => NounKey::Chunk(chunk.id),
             Self::Node(node) => NounKey::Node(node.id),
             Self::Setting(setting) => NounKey::Setting(setting.name.clone()),
+            Self::Object(object) => NounKey::Object(object.oid),
+            Self::Role(role) => NounKey::Role(role.id),
+            Self::Access(access) => NounKey::Access(access.object),
+            Self::Job(job) => NounKey::Job(job.id),
         }
     }
 }
 
-/// A step from one catalog version to a later one, or, with `from` 0, a whole catalog.
+/// The changes from one catalog version to a later one. With `from` 0, a whole catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CatalogDelta {
     pub from: CatalogVersion,
@@ -187,7 +222,7 @@ pub struct CatalogDelta {
     pub removed: Vec<NounKey>,
 }
 
-/// A cell of a table that a writer needs a chunk for.
+/// A cell of a table. A writer needs a chunk for each cell of its rows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Cell {
     pub table: TableId,
@@ -197,6 +232,18 @@ pub struct Cell {
 }
 
 impl Table {
+    /// How the table generates a column's values, if it does.
+    #[must_use]
+    pub fn generated(&self, column: ColumnId) -> Option<&GeneratedKind> {
+        self.generated.iter().find(|generated| generated.column == column).map(|generated| &generated.kind)
+    }
+
+    /// The table's primary key.
+    #[must_use]
+    pub fn primary_key(&self) -> Option<&Constraint> {
+        self.constraints.iter().find(|constraint| constraint.key().is_some_and(|key| key.is_primary))
+    }
+
     #[must_use]
     pub fn hypertable(&self) -> Option<&Hypertable> {
         match &self.kind {
@@ -205,21 +252,81 @@ impl Table {
         }
     }
 
-    /// Cells per space dimension; empty for a reference table and a hypertable without one.
+    /// Number of cells of each space dimension. Empty for a table without any.
     #[must_use]
     pub fn space_cells(&self) -> Vec<u32> {
         self.hypertable().map_or_else(Vec::new, |h| h.space.iter().map(|d| d.cells).collect())
     }
 
-    /// The chunk range that holds `time`.
+    /// The time range of the chunk that contains `time`.
     #[must_use]
     pub fn chunk_range(&self, time: TimeUs) -> TimeRange {
-        self.hypertable().map_or(TimeRange::ALL, |h| crate::time::chunk_range(time, h.chunk_interval_us))
+        self.hypertable().map_or(TimeRange::ALL, |h| h.chunk_range(time))
     }
 }
 
-/// What a gateway is given at its start.
+impl Hypertable {
+    /// The time range of the chunk that contains `time`. Where the width of chunks was changed, the ranges of both
+    /// widths end.
+    #[must_use]
+    pub fn chunk_range(&self, time: TimeUs) -> TimeRange {
+        let place = self.past_intervals.partition_point(|past| past.before <= time);
+        let (earlier, later) = self.past_intervals.split_at(place);
+        let width = later.first().map_or(self.chunk_interval_us, |past| past.chunk_interval_us);
+        let TimeRange { start, end } = crate::time::chunk_range(time, width);
+        TimeRange {
+            start: earlier.last().map_or(start, |past| start.max(past.before)),
+            end: later.first().map_or(end, |past| end.min(past.before)),
+        }
+    }
+}
+
+/// A placeholder for the id of the `number`th table, from 0, that a batch of commands creates.
+#[must_use]
+pub fn table_of_batch(number: usize) -> TableId {
+    TableId(u32::MAX - number as u32)
+}
+
+/// The reverse of [`table_of_batch`]. `None` for a real id.
+#[must_use]
+pub fn number_in_batch(table: TableId) -> Option<usize> {
+    (table.0 > u32::MAX / 2).then_some((u32::MAX - table.0) as usize)
+}
+
+/// The identity that a gateway gets from the catalog when it starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Producer {
     pub id: ProducerId,
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn chunks_of_two_widths_meet_where_the_width_was_changed() {
+        let past_intervals = vec![
+            PastInterval { before: TimeUs(20), chunk_interval_us: 10 },
+            PastInterval { before: TimeUs(32), chunk_interval_us: 4 },
+        ];
+        let hypertable = Hypertable {
+            id: 1,
+            time_column: ColumnId(1),
+            chunk_interval_us: 7,
+            past_intervals,
+            space: vec![],
+            compression: None,
+        };
+        let check = |time, start, end| {
+            let range = hypertable.chunk_range(TimeUs(time));
+            assert_eq!(range, TimeRange { start: TimeUs(start), end: TimeUs(end) }, "{time}");
+            assert_eq!(hypertable.chunk_range(range.start), range);
+        };
+        check(-1, -10, 0);
+        check(19, 10, 20);
+        check(20, 20, 24);
+        check(31, 28, 32);
+        check(32, 32, 35);
+        check(35, 35, 42);
+    }
 }

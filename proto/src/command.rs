@@ -1,12 +1,17 @@
-//! Commands to the catalog: what a Raft entry asks for. Meta answers each with a [`Reply`] or a refusal.
+//! Commands to the catalog, the content of Raft entries. Meta answers each with a [`Reply`] or a refusal.
 
-use crate::catalog::{Cell, NodeRole, NodeState};
+use crate::catalog::{Cell, NodeRole, NodeState, Table};
 use crate::compression::CompressionChange;
-use crate::ids::{ChunkId, Epoch, GroupId, NodeId, ProducerId, TableId, Ts};
+use crate::constraint::{Constraint, Generated};
+use crate::ids::{ChunkId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts};
+use crate::job::{Job, Schedule};
+use crate::object::{Object, SequenceRange};
+use crate::role::{AccessChange, ObjectName, Role};
 use crate::schema::Column;
 use crate::start::Start;
+use crate::time::TimeUs;
 
-/// A change of the catalog. Applying one is synchronous and total; a refused one is an ordinary answer.
+/// A change of the catalog. Applying it is synchronous and total. A refused command is an ordinary answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
     CreateTable(CreateTable),
@@ -15,17 +20,23 @@ pub enum Command {
         name: String,
         if_exists: bool,
     },
+    /// Replaces a table's definition, unless the table has changed since its schema had the version `from`.
+    AlterTable {
+        table: Box<Table>,
+        from: SchemaVersion,
+    },
     CreateHypertable(CreateHypertable),
     SetCompression(SetCompression),
-    /// Idempotent: cells that have a chunk keep it.
+    ChangeDimensions(ChangeDimensions),
+    /// Creates chunks for cells. Idempotent: a cell keeps the chunk that it has.
     AllocateChunks {
         cells: Vec<Cell>,
-        /// Whether chunks of tables without space key are put on the shards of their node in turn.
+        /// Whether chunks of tables without a space key rotate over the shards of their node.
         takes_turns: bool,
     },
-    /// A node comes into the cluster, or comes back under another address. Idempotent by (role, name).
+    /// Adds a node to the cluster, or changes the address of one. Idempotent by (role, name).
     JoinNode(JoinNode),
-    /// A process of a node has started (R3): raises the epoch of every chunk that it led, in this one entry.
+    /// Announces a new process of a node (R3). Raises the epoch of every chunk that the node leads, in the same entry.
     StartNode {
         start: Start,
         address: String,
@@ -36,7 +47,7 @@ pub enum Command {
         node: NodeId,
         state: NodeState,
     },
-    /// Refused while the node holds chunks.
+    /// Removes a node. Refused while the node has chunks.
     RemoveNode {
         node: NodeId,
     },
@@ -44,27 +55,91 @@ pub enum Command {
         name: String,
         value: Option<String>,
     },
-    /// Ends the seal of a chunk by raising its epoch, unless that is another one by now.
+    /// Ends the seal of a chunk by raising its epoch. Does nothing if the epoch has changed.
     ReopenChunk {
         chunk: ChunkId,
         epoch: Epoch,
     },
+    /// Marks chunks of a table as dropped (R14), and answers those that were there.
+    DropChunks {
+        table: TableId,
+        chunks: Vec<ChunkId>,
+    },
+    /// Removes dropped chunks whose decisions all participants have logged (R14). Idempotent.
+    ForgetChunks {
+        chunks: Vec<ChunkId>,
+    },
     AllocateProducer,
-    /// Timestamps up to this one may be handed out by the leader that proposed it (R1). Not a catalog change.
+    /// Lets the leader that proposed it give out timestamps up to this one (R1). This does not change the catalog's
+    /// version.
     ExtendOracle {
         upto: Ts,
+    },
+    CreateObject {
+        object: Object,
+        /// CREATE OR REPLACE: replaces a view of the same name.
+        replaces: bool,
+        if_not_exists: bool,
+    },
+    /// Replaces an object's definition.
+    AlterObject(Object),
+    DropObject {
+        oid: u32,
+    },
+    /// Takes up to `count` values of a sequence.
+    AdvanceSequence {
+        oid: u32,
+        count: u64,
+    },
+    /// The catalog gives the role its id.
+    CreateRole(Box<Role>),
+    /// Replaces a role, unless it was changed since it had this revision.
+    AlterRole(Box<Role>),
+    DropRole {
+        role: RoleId,
+    },
+    ChangeAccess {
+        object: ObjectName,
+        change: AccessChange,
+    },
+    /// Gives out the id of a new job.
+    AllocateJob,
+    /// Refused if the table has a job with the same procedure.
+    CreateJob(Box<Job>),
+    AlterJob(Box<AlterJob>),
+    DropJob {
+        id: JobId,
+    },
+    /// Gives a node the lease of a job's next run, unless another node has it or had it.
+    StartJob {
+        id: JobId,
+        /// Number of the run: one more than those that the node knows of.
+        run: u64,
+        node: NodeId,
+        at: TimeUs,
+    },
+    FinishJob {
+        id: JobId,
+        run: u64,
+        at: TimeUs,
+        /// Not used if the job was given another time while it ran.
+        next_start: TimeUs,
+        failure: Option<JobFailure>,
     },
     /// DDL of one transaction: all or none, one catalog version (promise 4).
     Batch(Vec<Command>),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CreateTable {
     pub namespace: String,
     pub name: String,
-    /// Ids are given by the catalog, in order, from 1; those here are ignored.
+    /// The catalog assigns the ids, in order, from 1. Ids given here are ignored.
     pub columns: Vec<Column>,
     pub if_not_exists: bool,
+    /// Constraints name columns by the ids that the catalog will assign. Table 0 in a reference means this table.
+    pub constraints: Vec<Constraint>,
+    pub generated: Vec<Generated>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,16 +147,17 @@ pub struct CreateHypertable {
     pub namespace: String,
     pub table: String,
     pub time_column: String,
-    /// Hash dimensions: column, and cells or `None` for the default.
+    /// Hash dimensions: column and number of cells, `None` for the default number.
     pub space: Vec<(String, Option<u32>)>,
-    /// `None`: the default of the column's type.
+    /// Chunk interval; `None` for the default of the column's type.
     pub chunk_interval_us: Option<i64>,
-    /// `None`: the setting `timescaledb.hypertable_replication_factor_default`, else 1.
+    /// Replication factor; `None` for the setting `timescaledb.hypertable_replication_factor_default`, or else 1.
     pub replication_factor: Option<u16>,
     /// Names of the data nodes to use; empty for all.
     pub data_nodes: Vec<String>,
     pub if_not_exists: bool,
-    /// The table's chunks, sealed by their primaries without a row in these epochs. Refused when there is another one.
+    /// All chunks of the table, which their primaries have sealed without rows in these epochs. The command is refused
+    /// if a chunk is missing here or has another epoch.
     pub sealed: Vec<(ChunkId, Epoch)>,
 }
 
@@ -90,26 +166,60 @@ pub struct CreateHypertable {
 pub struct SetCompression {
     pub namespace: String,
     pub table: String,
-    /// `None`: compression is turned off.
+    /// The new settings; `None` turns compression off.
     pub change: Option<CompressionChange>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChangeDimensions {
+    pub namespace: String,
+    pub table: String,
+    pub change: DimensionChange,
+    /// All chunks of the table, as in [`CreateHypertable`]. Needed for a change of hash dimensions only.
+    pub sealed: Vec<(ChunkId, Epoch)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum DimensionChange {
+    /// Width of the chunks after the last one.
+    ChunkInterval(i64),
+    /// All hash dimensions, as in [`CreateHypertable`].
+    Space(Vec<(String, Option<u32>)>),
+}
+
+/// A new definition of a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AlterJob {
+    pub id: JobId,
+    pub config: String,
+    pub schedule: Schedule,
+    pub is_scheduled: bool,
+    /// Time of the next run; `None` to keep it.
+    pub next_start: Option<TimeUs>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobFailure {
+    pub sqlstate: String,
+    pub message: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct JoinNode {
     pub role: NodeRole,
-    /// Empty: the catalog names it `an1`, `dn1`, ...
+    /// The node's name. If empty, the catalog names it `an1`, `dn1`, ...
     pub name: String,
     pub address: String,
     pub sql_address: Option<String>,
     pub shards: u16,
 }
 
-/// What a command came to.
+/// The result of a command.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Reply {
-    /// Done, with nothing to say.
+    /// Done; there is nothing to return.
     Done,
-    /// Nothing to do: it exists already, or does not (IF [NOT] EXISTS). Text for a NOTICE.
+    /// Nothing was done because of IF [NOT] EXISTS. Holds the text for a NOTICE.
     Skipped(String),
     Table {
         id: TableId,
@@ -123,5 +233,7 @@ pub enum Reply {
     Chunks(Vec<ChunkId>),
     Node(NodeId),
     Producer(ProducerId),
+    Sequence(SequenceRange),
+    Job(JobId),
     Batch(Vec<Reply>),
 }

@@ -1,11 +1,12 @@
-//! The compression settings of a hypertable: what `ALTER TABLE ... SET (timescaledb.compress ...)` asks for, and what it
-//! comes to. Rules, messages and SQLSTATEs are TimescaleDB 2.13's (`tsl/src/compression/create.c`).
+//! The compression settings of a hypertable: the change that `ALTER TABLE ... SET (timescaledb.compress ...)` asks for,
+//! and the resulting settings. Rules, messages and SQLSTATEs are those of TimescaleDB 2.13
+//! (`tsl/src/compression/create.c`).
 
 use crate::ids::ColumnId;
 use crate::refusal::Refusal;
 use crate::schema::TableSchema;
 
-/// How the rows of compressed chunks lie. The time column is always among `order_by`.
+/// Order of the rows in compressed chunks. `order_by` always contains the time column.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Compression {
     pub segment_by: Vec<ColumnId>,
@@ -19,7 +20,7 @@ pub struct OrderBy {
     pub nulls_first: bool,
 }
 
-/// What a user asks for, by names. `None`: not said.
+/// The settings that a statement gives, by column names. `None` for a setting that it leaves out.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CompressionChange {
     pub segment_by: Option<Vec<String>>,
@@ -33,7 +34,7 @@ pub struct OrderByName {
     pub nulls_first: bool,
 }
 
-/// Settings that cannot be.
+/// Why settings are refused.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CompressionError {
@@ -51,7 +52,7 @@ impl From<CompressionError> for Refusal {
 }
 
 impl OrderBy {
-    /// The order of a hypertable whose user said nothing: the newest row first.
+    /// The default order of a hypertable: the newest row first.
     #[must_use]
     pub fn newest_first(time: ColumnId) -> Self {
         Self { column: time, descending: true, nulls_first: true }
@@ -62,7 +63,8 @@ impl Compression {
     /// The settings after a change.
     ///
     /// # Errors
-    /// Columns that are not there, twice, or in both lists; a list that was set before and is not said now.
+    /// Columns that do not exist, occur twice, or are in both lists. Also a list that was set before and is now left
+    /// out.
     pub fn changed(
         before: Option<&Self>,
         change: &CompressionChange,
@@ -78,7 +80,7 @@ impl Compression {
         Ok(after)
     }
 
-    /// A list that was set must be said again: left out, it could mean "as it is" or "empty".
+    /// Refuses a change that leaves out a list that was set before. Leaving it out could mean "unchanged" or "empty".
     fn check_said(&self, change: &CompressionChange, after: &Self) -> Result<(), CompressionError> {
         let unsaid = |message: &str, detail| CompressionError {
             sqlstate: "0A000",
@@ -137,7 +139,7 @@ fn order_by(
     if order.iter().all(|by| by.column != time) {
         order.push(OrderBy::newest_first(time));
     }
-    // TimescaleDB lets the time column be segmented by; every row would be a series of its own.
+    // TimescaleDB allows segmenting by the time column. Every row would then be a series of its own.
     match order.iter().find(|by| segment_by.contains(&by.column)) {
         Some(by) => {
             let name = schema.column(by.column).map_or("", |column| &column.name);

@@ -1,9 +1,13 @@
-//! Between the wire's messages and our own types. To the wire everything converts; from it, what is missing or out of
-//! range is a [`ConvertError`], so that values inside a node are valid.
+//! Conversions between the messages on the wire and our own types. Every value converts to a message. In the other
+//! direction, a missing or invalid field gives a [`ConvertError`], so that values inside a node are always valid.
 
 mod catalog;
 mod command;
+mod constraint;
+mod job;
+mod object;
 mod refusal;
+mod role;
 
 use std::str::FromStr;
 
@@ -11,7 +15,7 @@ use crate::ids::{ClusterId, ProducerId, Sequence, TransactionId};
 use crate::refusal::Refusal;
 use crate::wire;
 
-/// A message that says nothing valid. The sender's bug, or another version.
+/// An invalid message: a bug of the sender, or another version.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct ConvertError(pub String);
@@ -32,12 +36,12 @@ fn error<T>(what: impl Into<String>) -> Result<T, ConvertError> {
     Err(ConvertError(what.into()))
 }
 
-/// What must be there.
+/// The value of a field that must be set.
 fn required<T>(value: Option<T>, what: &str) -> Result<T, ConvertError> {
     value.ok_or_else(|| ConvertError(format!("message without {what}")))
 }
 
-/// A number that must fit a smaller type.
+/// Converts a number to a smaller type.
 fn narrow<T: TryFrom<u32>>(value: u32, what: &str) -> Result<T, ConvertError> {
     T::try_from(value).map_err(|_| ConvertError(format!("{what} {value} is out of range")))
 }

@@ -15,10 +15,10 @@ pub const FRAME_HEADER_BYTES: usize = 16;
 /// Longest payload: a batch message (64 MiB at most on the wire) with its header.
 pub const FRAME_PAYLOAD_BYTES_MAX: usize = 80 << 20;
 
-/// Why the bytes at a position are not a record.
+/// Why there is no valid record at a position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum FrameError {
-    /// Zeros where a header would be: space that was never written.
+    /// Zeros in the place of a header: space that was never written.
     #[error("no record: zero-filled")]
     Empty,
     /// The bytes end before the record does.

@@ -1,4 +1,4 @@
-//! Identities. Every one is its own type, so that two of them cannot be swapped in a call.
+//! Ids. Each kind is a type of its own, so that two of them cannot be swapped in a call.
 
 use std::fmt;
 
@@ -29,7 +29,7 @@ macro_rules! identity {
 }
 
 identity!(
-    /// A process of the cluster with one role. Given once by the catalog, never reused.
+    /// A process of the cluster with one role. Assigned once by the catalog, never reused.
     NodeId(u64)
 );
 identity!(
@@ -39,6 +39,14 @@ identity!(
 identity!(
     /// A table: its PostgreSQL OID, at least [`FIRST_OID`].
     TableId(u32)
+);
+identity!(
+    /// A role, by its PostgreSQL OID.
+    RoleId(u32)
+);
+identity!(
+    /// A job, numbered from [`FIRST_JOB`](crate::job::FIRST_JOB).
+    JobId(u32)
 );
 identity!(
     /// A column within its table, from 1, never reused: PostgreSQL's `attnum`.
@@ -85,11 +93,11 @@ identity!(
     Incarnation(u64)
 );
 identity!(
-    /// Random number of one start of a process: tells it from one that was started on a copy of its folder.
+    /// Random number of one start of a process. It differs for a process that was started on a copy of the same folder.
     StartMark(u64)
 );
 identity!(
-    /// One life of a gateway, as far as deduplication goes. Given by the catalog at each start of a gateway.
+    /// One start of a gateway, for deduplication. The catalog assigns a new one at each start.
     ProducerId(u64)
 );
 identity!(
@@ -97,12 +105,13 @@ identity!(
     Sequence(u64)
 );
 identity!(
-    /// A statement within its transaction, from 0. A statement sees what lower ones of its transaction staged.
+    /// A statement within its transaction, from 0. A statement sees the stages of earlier statements in its
+    /// transaction.
     CommandId(u32)
 );
 
 impl StartMark {
-    /// Not said: by data nodes, and in folders of before there were marks.
+    /// No mark. Data nodes have none, nor do folders of releases without marks.
     pub const NONE: Self = Self(0);
 
     #[must_use]
@@ -111,10 +120,10 @@ impl StartMark {
     }
 }
 
-/// First OID that the catalog hands out; those below belong to PostgreSQL's own objects.
+/// First OID that the catalog assigns. Those below belong to PostgreSQL's own objects.
 pub const FIRST_OID: u32 = 16_384;
 
-/// The cluster's own name for itself, random, given at `cluster init`. Written into every data folder.
+/// Random id of the cluster, created at `cluster init` and written into every data folder.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct ClusterId(pub u128);
 
@@ -138,7 +147,7 @@ impl fmt::Display for TransactionId {
 }
 
 impl Lsn {
-    /// The position after this one.
+    /// The next position.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)
@@ -146,7 +155,7 @@ impl Lsn {
 }
 
 impl Epoch {
-    /// The configuration after this one.
+    /// The epoch of the next configuration.
     #[must_use]
     pub fn next(self) -> Self {
         Self(self.0 + 1)

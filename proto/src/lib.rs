@@ -1,19 +1,28 @@
-//! What every part of Meridian agrees on: identities, time, types, the catalog's nouns, the slot hash, refusals, the
+//! Definitions that all parts of Meridian share: ids, time, types, objects of the catalog, the slot hash, refusals, the
 //! record frame of all logs, and the messages between nodes.
 //!
-//! The story: `ids`, `time`, `calendar`, `types` and `modifier` are words; `schema`, `compression` and `catalog` are nouns made of
-//! them; `start` tells a node's processes apart; `command` changes nouns; `slot` places rows; `rows` and `frame` are how bytes travel and lie; `refusal` is how a
-//! node says no; `convert` is the border to `wire`.
+//! `ids`, `time`, `calendar`, `types` and `modifier` are basic values. `schema`, `constraint`, `compression`, `object`,
+//! `role`, `catalog` and `job` are objects built from them, and `command` changes these. `start` distinguishes the
+//! processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies their keys. `rows`
+//! and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer. `convert` translates
+//! to and from `wire`.
 
 pub mod calendar;
 pub mod catalog;
 pub mod command;
 pub mod compression;
+pub mod constraint;
 pub mod convert;
 pub mod frame;
 pub mod ids;
+pub mod job;
+pub mod key_hash;
 pub mod modifier;
+pub mod numeric;
+pub mod object;
 pub mod refusal;
+pub mod role;
+pub mod row_hash;
 pub mod rows;
 pub mod schema;
 pub mod slot;
@@ -21,8 +30,8 @@ pub mod start;
 pub mod time;
 pub mod types;
 
-/// Messages between nodes, as generated from `proto/`. They end in the service file that receives them: inside, the
-/// types of the other modules are used.
+/// Messages between nodes, generated from `proto/`. The service that receives a message converts it at once; all other
+/// code uses the types of the other modules.
 pub mod wire {
     #![allow(
         clippy::all,
@@ -38,5 +47,5 @@ pub use refusal::Refusal;
 pub use time::{TimeRange, TimeUs};
 pub use types::SqlType;
 
-/// Version of the messages between nodes. A node refuses another one by name.
+/// Version of the messages between nodes. A node refuses any other version.
 pub const WIRE_VERSION: u32 = 1;

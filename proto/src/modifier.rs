@@ -1,9 +1,8 @@
-//! Type modifiers of times: `timestamp(3)`, `time(0)`, `interval day to second(3)`. Arrow's types and the formats on disk
-//! know nothing of them: values are rounded, or cut, when they become values of such a type, as PostgreSQL does
-//! (`AdjustTimestampForTypmod` and its kin).
+//! Type modifiers of times: `timestamp(3)`, `time(0)`, `interval day to second(3)`. Arrow's types and the formats on
+//! disk do not have them. A value is rounded or cut when it is converted to such a type, as PostgreSQL does
+//! (`AdjustTimestampForTypmod` and similar functions).
 
 use std::borrow::Cow;
-use std::collections::HashMap;
 
 use arrow::datatypes::{Field, IntervalMonthDayNano};
 
@@ -12,19 +11,19 @@ use crate::types::SqlType;
 
 /// Key of the Arrow field metadata that holds a type modifier.
 pub const MODIFIER_KEY: &str = "meridian.modifier";
-/// Digits of a second that are kept at most.
+/// Most digits of a second's fraction.
 pub const DIGITS_MAX: u8 = 6;
 
 const US_PER_HOUR: i64 = 3_600_000_000;
 const US_PER_MINUTE: i64 = 60_000_000;
-/// What PostgreSQL has in the place of fields, and of digits, that are not limited.
+/// PostgreSQL's values for unlimited fields and unlimited digits.
 const ALL_FIELDS: i32 = 0x7fff;
 const ALL_DIGITS: i32 = 0xffff;
 
-/// What a column of a time type keeps of its values.
+/// The part of its values that a column of a time type keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Modifier {
-    /// Digits of the second: `timestamp(p)`, `time(p)`.
+    /// Digits of the second's fraction: `timestamp(p)`, `time(p)`.
     Digits(u8),
     Interval {
         fields: Option<Fields>,
@@ -55,7 +54,7 @@ use Fields::{
     Year, YearToMonth,
 };
 
-/// Names, and a bit for each field that is in: what PostgreSQL keeps of them.
+/// Name and PostgreSQL's bits of each set of fields.
 const FIELDS: [(Fields, &str, i32); 13] = [
     (Year, "year", 1 << 2),
     (Month, "month", 1 << 1),
@@ -87,7 +86,7 @@ impl Fields {
         FIELDS[self as usize]
     }
 
-    /// What a number without a unit counts: the smallest field.
+    /// The unit of a number without one: the smallest field.
     #[must_use]
     pub fn unit(self) -> &'static str {
         match self {
@@ -100,7 +99,7 @@ impl Fields {
         }
     }
 
-    /// An interval without its smaller fields.
+    /// The interval without the fields that are smaller than these.
     fn cut(self, interval: IntervalMonthDayNano) -> IntervalMonthDayNano {
         let IntervalMonthDayNano { months, days, nanoseconds } = interval;
         let time = |us: i64| nanoseconds / (us * 1000) * (us * 1000);
@@ -129,7 +128,7 @@ impl Modifier {
         }
     }
 
-    /// The modifier of a time type with that `atttypmod`; `None`: there is none such.
+    /// The modifier of a time type with this `atttypmod`; `None` if it is invalid.
     #[must_use]
     pub fn of_typmod(sql_type: &SqlType, typmod: i32) -> Option<Self> {
         let digits = |digits: i32| u8::try_from(digits).ok().filter(|digits| *digits <= DIGITS_MAX);
@@ -148,7 +147,7 @@ impl Modifier {
         }
     }
 
-    /// The name of the type with it, as PostgreSQL's `format_type` gives it.
+    /// The name of the type with its modifier, as PostgreSQL's `format_type` returns it.
     #[must_use]
     pub fn type_name(self, sql_type: &SqlType) -> String {
         let name = sql_type.to_string();
@@ -168,12 +167,11 @@ impl Modifier {
     /// The field with this modifier in its metadata.
     #[must_use]
     pub fn mark(self, field: Field) -> Field {
-        let mut metadata: HashMap<String, String> = field.metadata().clone();
-        metadata.insert(MODIFIER_KEY.to_owned(), self.typmod().to_string());
+        let metadata = field.metadata().clone().with(MODIFIER_KEY, self.typmod().to_string());
         field.with_metadata(metadata)
     }
 
-    /// The modifier that a field remembers.
+    /// The modifier in a field's metadata.
     #[must_use]
     pub fn of_field(field: &Field) -> Option<Self> {
         let typmod = field.metadata().get(MODIFIER_KEY)?.parse().ok()?;
@@ -187,7 +185,8 @@ impl Modifier {
         }
     }
 
-    /// A timestamp with so many digits; infinities stay. Halves go away from PostgreSQL's epoch, the year 2000.
+    /// Rounds a timestamp to the modifier's digits; infinities stay. Halves are rounded away from PostgreSQL's epoch,
+    /// the year 2000.
     #[must_use]
     pub fn round_timestamp(self, us: i64) -> Option<i64> {
         let Some(digits) = self.digits() else { return Some(us) };
@@ -197,13 +196,13 @@ impl Modifier {
         round(us.checked_sub(POSTGRES_EPOCH_US)?, digits)?.checked_add(POSTGRES_EPOCH_US)
     }
 
-    /// A time of day, likewise.
+    /// Rounds a time of day to the modifier's digits.
     #[must_use]
     pub fn round_time(self, us: i64) -> Option<i64> {
         self.digits().map_or(Some(us), |digits| round(us, digits))
     }
 
-    /// An interval without what its fields leave out.
+    /// Rounds an interval, and cuts off the fields that the modifier leaves out.
     #[must_use]
     pub fn round_interval(self, interval: IntervalMonthDayNano) -> Option<IntervalMonthDayNano> {
         let cut = match self {
@@ -215,7 +214,7 @@ impl Modifier {
         Some(IntervalMonthDayNano { nanoseconds, ..cut })
     }
 
-    /// An interval's text, with the unit of a number that has none.
+    /// The text of an interval. A number without a unit gets the modifier's unit.
     #[must_use]
     pub fn with_unit<'a>(self, text: &'a str) -> Cow<'a, str> {
         match self {

@@ -1,31 +1,33 @@
-//! Refusals: what a node answers when the caller, an operator or time has to act. Each has the SQLSTATE that tells a
-//! client what it may do (R25): 40001, 53xxx and 57P0x mean surely not applied, 08007 means unknown.
+//! Refusals: a node's answer when the caller, an operator or time must solve the problem. Each has a SQLSTATE that
+//! tells a client what it may do (R25). With 40001, 53xxx and 57P0x the statement was surely not applied; with 08007
+//! this is unknown.
 
 use crate::ids::{CatalogVersion, ChunkId, Epoch, SchemaVersion, Ts};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// The caller routed by an old configuration; it looks at a newer view and tries again.
+    /// The caller used an old configuration of the chunk. It must retry with a newer view.
     #[error("chunk {chunk} is at epoch {current}, the request was made for {asked}")]
     StaleEpoch { chunk: ChunkId, asked: Epoch, current: Epoch },
-    /// The node does not lead this chunk, by the catalog version it knows.
+    /// The node does not lead this chunk, by the catalog version that it knows.
     #[error("chunk {chunk} is not led here as of catalog version {known}")]
     NotPrimary { chunk: ChunkId, known: CatalogVersion },
     #[error("chunk {0} is being dropped")]
     Dropping(ChunkId),
-    /// The rows were made under another schema version (R18).
+    /// The rows were made for another schema version (R18).
     #[error("rows have schema version {asked}, the table is at {current}")]
     SchemaVersion { asked: SchemaVersion, current: SchemaVersion },
-    /// A snapshot that the oracle cannot have issued, or below the history horizon.
+    /// The oracle has not issued this snapshot, or it lies below the history horizon.
     #[error("snapshot {snapshot} cannot be read here: {reason}")]
     Snapshot { snapshot: Ts, reason: String },
-    /// The transaction was aborted, or its stage is gone.
+    /// The transaction was aborted, or its stage no longer exists.
     #[error("the transaction was aborted: {0}")]
     Aborted(String),
-    /// A concurrent change; run again with a new snapshot.
+    /// A concurrent change conflicts. Retry with a new snapshot.
     #[error("could not serialize access: {0}")]
     Conflict(String),
-    /// Below the low-water mark of the dedupe window (R10): neither applied nor acknowledged now, perhaps earlier.
+    /// The sequence lies below the low-water mark of the dedupe window (R10). The request was not applied now, but may
+    /// have been earlier.
     #[error("the outcome of the request is unknown: {0}")]
     OutcomeUnknown(String),
     #[error("out of memory: {0}")]
@@ -35,16 +37,17 @@ pub enum Refusal {
     Overloaded(String),
     #[error("no space left: {0}")]
     DiskFull(String),
-    /// Starting, draining, without a quorum, or not reachable; surely not applied.
+    /// The node is starting, stopping, without a quorum, or unreachable. The request was surely not applied.
     #[error("not available: {0}")]
     Unavailable(String),
-    /// A data node that counts as dead and does not answer: nobody waits for it. Surely not applied.
+    /// A data node is dead by its heartbeats and does not answer, so the caller stops waiting. The request was surely
+    /// not applied.
     #[error("not available: {0}")]
     NodeDown(String),
-    /// Stored bytes are not what was written. For the operator.
+    /// Stored bytes are damaged. An operator must act.
     #[error("data is damaged: {0}")]
     Corruption(String),
-    /// The caller broke the protocol; a bug, or another version.
+    /// The caller violated the protocol: a bug, or another version.
     #[error("bad request: {0}")]
     Protocol(String),
     #[error("canceling statement due to user request")]
@@ -52,7 +55,7 @@ pub enum Refusal {
     /// A catalog command that cannot be applied, with the SQLSTATE that PostgreSQL gives.
     #[error("{message}")]
     Catalog { sqlstate: String, message: String, hint: Option<String> },
-    /// A statement failed while it ran on a data node, with its own SQLSTATE (22012 and the like).
+    /// A statement failed during its execution on a data node, with its own SQLSTATE (such as 22012).
     #[error("{message}")]
     Statement { sqlstate: String, message: String },
 }
@@ -64,7 +67,7 @@ impl Refusal {
         Self::Catalog { sqlstate: sqlstate.to_owned(), message: message.into(), hint: None }
     }
 
-    /// The SQLSTATE that a client sees when nobody on the way can help.
+    /// The SQLSTATE for the client, if no node on the way can solve the problem.
     #[must_use]
     pub fn sqlstate(&self) -> &str {
         match self {
@@ -82,7 +85,7 @@ impl Refusal {
         }
     }
 
-    /// Whether the same request, sent by a newer view or a little later, may succeed.
+    /// Whether the same request may succeed with a newer view, or a little later.
     #[must_use]
     pub fn is_routing(&self) -> bool {
         matches!(self, Self::StaleEpoch { .. } | Self::NotPrimary { .. } | Self::Unavailable(_))

@@ -26,7 +26,7 @@ use crate::refusal::Refusal;
 
 const PREFIX_BYTES: usize = 8;
 
-/// Why bytes are not rows of the schema.
+/// Why bytes cannot be decoded as rows of the schema.
 #[derive(Debug, thiserror::Error)]
 #[error("rows cannot be decoded: {0}")]
 pub struct RowsError(String);
@@ -60,7 +60,7 @@ pub fn encode_rows(batch: &RecordBatch) -> Result<Bytes, RowsError> {
     Ok(bytes.freeze())
 }
 
-/// Decodes rows of `schema`, which is checked against what arrives: lengths, offsets, UTF-8. The arrays share `bytes`.
+/// Decodes rows of `schema`. Lengths, offsets and UTF-8 of the bytes are checked. The arrays share `bytes`.
 pub fn decode_rows(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, RowsError> {
     let message_bytes = bytes.first_chunk::<4>().map_or(usize::MAX, |length| u32::from_le_bytes(*length) as usize);
     let body_start = PREFIX_BYTES.saturating_add(message_bytes);
@@ -76,7 +76,7 @@ pub fn decode_rows(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, Row
         return Err(RowsError("compressed".to_owned()));
     }
     let body = bytes.slice(body_start..);
-    // Arrow slices the body by these offsets without a check of its own.
+    // Arrow slices the body by these offsets without checking them.
     for buffer in batch.buffers().into_iter().flatten() {
         let range = usize::try_from(buffer.offset()).ok().zip(usize::try_from(buffer.length()).ok());
         let inside = range.is_some_and(|(offset, length)| offset.checked_add(length).is_some_and(|e| e <= body.len()));
@@ -90,7 +90,7 @@ pub fn decode_rows(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, Row
     check_nodes(batch, schema)?;
     let read =
         || read_record_batch(&Buffer::from(body), batch, schema.clone(), &HashMap::new(), None, &message.version());
-    // Arrow asserts where a batch of its own making could not fail; ours may come from anywhere.
+    // Arrow panics on batches that it could not have encoded itself. These bytes may be anything.
     match catch_unwind(AssertUnwindSafe(read)) {
         Ok(decoded) => decoded.map_err(|error| RowsError(error.to_string())),
         Err(_) => Err(RowsError("the buffers contradict one another".to_owned())),
@@ -101,10 +101,10 @@ pub fn decode_rows(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, Row
 fn check_nodes(batch: arrow::ipc::RecordBatch<'_>, schema: &SchemaRef) -> Result<(), RowsError> {
     let mut nodes = batch.nodes().into_iter().flatten();
     let mut buffers = batch.buffers().into_iter().flatten();
-    // Nodes and buffers stand in the order of the fields, a parent before its children.
+    // Nodes and buffers follow the order of the fields, a parent before its children.
     let mut fields: Vec<&FieldRef> = schema.fields().iter().rev().collect();
     while let Some(field) = fields.pop() {
-        // The places of all that follows are unknown then, and Arrow has the word.
+        // The positions of all further nodes are then unknown, and only Arrow can check them.
         let Some((buffer_count, children)) = layout(field.data_type()) else { return Ok(()) };
         let node = nodes.next().ok_or_else(|| RowsError(format!("no node for column {}", field.name())))?;
         let rows = usize::try_from(node.length()).ok();
@@ -115,7 +115,8 @@ fn check_nodes(batch: arrow::ipc::RecordBatch<'_>, schema: &SchemaRef) -> Result
             .ok_or_else(|| RowsError(format!("an impossible row count of column {}", field.name())))?;
         for index in 0..buffer_count {
             let buffer = buffers.next().ok_or_else(|| RowsError(format!("no buffer for column {}", field.name())))?;
-            // A null bitmap may be left out where nothing is null; the last of three buffers may hold empty values.
+            // The null bitmap may be missing if there are no NULLs. The last of three buffers may be empty, if all
+            // values are.
             let needed = (index == 0 && nulls > 0) || index == 1;
             let bits = usize::try_from(buffer.length()).unwrap_or(0).saturating_mul(8);
             if needed && bits < rows {
@@ -127,8 +128,8 @@ fn check_nodes(batch: arrow::ipc::RecordBatch<'_>, schema: &SchemaRef) -> Result
     Ok(())
 }
 
-/// How many buffers a node of the type has, and the fields whose nodes follow it. `None` where that differs from batch
-/// to batch, or no rows of ours have the type.
+/// Number of buffers in a node of this type, and the fields whose nodes follow it. `None` if the number differs between
+/// batches, or our rows never have the type.
 fn layout(data_type: &DataType) -> Option<(usize, &[FieldRef])> {
     match data_type {
         DataType::Null => Some((0, &[])),

@@ -1,4 +1,4 @@
-//! A table's columns. Every write and every segment says which version of them it was made under (R18).
+//! A table's columns. Every write and every segment names the version of the columns for which it was made (R18).
 
 use std::sync::Arc;
 
@@ -14,14 +14,14 @@ pub struct Column {
     pub name: String,
     pub sql_type: SqlType,
     pub not_null: bool,
-    /// SQL text of the DEFAULT expression, evaluated by the gateway for each row that leaves the column out.
+    /// SQL text of the DEFAULT expression. The gateway evaluates it for each row without a value for the column.
     pub default: Option<String>,
-    /// Of a time type: what is kept of values.
+    /// Modifier of a time type.
     pub modifier: Option<Modifier>,
 }
 
 impl Column {
-    /// The Arrow field of the column, which remembers the SQL type.
+    /// The Arrow field of the column. Its metadata has the SQL type.
     #[must_use]
     pub fn field(&self) -> Field {
         let field = self.sql_type.field(&self.name, !self.not_null);
@@ -31,7 +31,7 @@ impl Column {
         }
     }
 
-    /// The name of the type as PostgreSQL's `format_type` gives it.
+    /// The name of the type, as PostgreSQL's `format_type` returns it.
     #[must_use]
     pub fn type_name(&self) -> String {
         self.modifier.map_or_else(|| self.sql_type.to_string(), |modifier| modifier.type_name(&self.sql_type))
@@ -41,7 +41,7 @@ impl Column {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TableSchema {
     pub version: SchemaVersion,
-    /// In the order of the table's definition.
+    /// Columns in the order of the table's definition.
     pub columns: Vec<Column>,
 }
 
@@ -53,7 +53,7 @@ impl TableSchema {
         Arc::new(Schema::new(fields))
     }
 
-    /// Position of the column of that name.
+    /// Position of the column with this name.
     #[must_use]
     pub fn position(&self, name: &str) -> Option<usize> {
         self.columns.iter().position(|column| column.name == name)
@@ -64,7 +64,14 @@ impl TableSchema {
         self.columns.iter().find(|column| column.id == id)
     }
 
-    /// Position of the column of that id.
+    /// Whether rows of this schema may not fit the next one: a column was removed, or no longer accepts NULL.
+    #[must_use]
+    pub fn is_narrowed_by(&self, next: &Self) -> bool {
+        let fits = |column: &Column| next.column(column.id).is_some_and(|next| column.not_null || !next.not_null);
+        !self.columns.iter().all(fits)
+    }
+
+    /// Position of the column with this id.
     #[must_use]
     pub fn position_of(&self, id: ColumnId) -> Option<usize> {
         self.columns.iter().position(|column| column.id == id)

@@ -1,5 +1,5 @@
-//! The slot hash: XXH3-64 (seed 0) of a value's canonical bytes. It follows SQL equality (R22): values that are equal in
-//! SQL have equal bytes. It is part of the stored format: it may never change, and the test vectors below hold it.
+//! The slot hash: XXH3-64 (seed 0) of a value's canonical bytes. It follows SQL equality (R22): values that are equal
+//! in SQL have equal bytes. It is part of the stored format, so it may never change. The test vectors below check this.
 //!
 //! | type | canonical bytes |
 //! |---|---|
@@ -20,6 +20,7 @@ use arrow::datatypes::{
 use xxhash_rust::xxh3::xxh3_64;
 
 use crate::ids::Slot;
+use crate::numeric;
 use crate::types::SqlType;
 
 /// Hash of NULL, and of empty text.
@@ -70,7 +71,7 @@ pub fn hash_decimal(mut digits: i128, mut scale: i8) -> u64 {
     xxh3_64(&bytes)
 }
 
-/// Hashes of all values of an array that holds `sql_type`; `None` for a type that cannot be a space key.
+/// Hashes of all values of an array of type `sql_type`; `None` for a type that cannot be a space key.
 #[must_use]
 pub fn hash_array(array: &dyn Array, sql_type: &SqlType) -> Option<Vec<u64>> {
     macro_rules! primitive {
@@ -95,6 +96,10 @@ pub fn hash_array(array: &dyn Array, sql_type: &SqlType) -> Option<Vec<u64>> {
             array.as_string::<i32>().iter().map(|v| v.map_or_else(hash_null, hash)).collect()
         }
         DataType::Binary => array.as_binary::<i32>().iter().map(|v| v.map_or_else(hash_null, hash_bytes)).collect(),
+        // 1.5 and 1.50 are equal, so only the key is hashed.
+        DataType::LargeBinary => {
+            array.as_binary::<i64>().iter().map(|v| v.map_or_else(hash_null, |v| hash_bytes(numeric::key(v)))).collect()
+        }
         DataType::FixedSizeBinary(_) => {
             array.as_fixed_size_binary().iter().map(|v| v.map_or_else(hash_null, hash_bytes)).collect()
         }
@@ -102,25 +107,25 @@ pub fn hash_array(array: &dyn Array, sql_type: &SqlType) -> Option<Vec<u64>> {
     })
 }
 
-/// The cell of one dimension: hashes are spread evenly over `cells`, in hash order.
+/// The cell of a hash in one dimension. Cells are equal ranges of the hash.
 #[must_use]
 pub fn cell_of(hash: u64, cells: u32) -> u32 {
-    // 64-bit fixed point: the high word of hash x cells. For a power of two, its top bits.
+    // 64-bit fixed point: the high word of hash x cells. For a power of two, these are the top bits of the hash.
     ((u128::from(hash) * u128::from(cells)) >> 64) as u32
 }
 
-/// The slot of a row: with several dimensions the cells of their product, the first dimension slowest.
+/// The slot of a row. With several dimensions, their cells are numbered with the first dimension varying slowest.
 #[must_use]
 pub fn slot_of(hashes: impl IntoIterator<Item = u64>, cells: &[u32]) -> Slot {
     let index = hashes.into_iter().zip(cells).fold(0, |slot, (hash, cells)| slot * cells + cell_of(hash, *cells));
     Slot(index)
 }
 
-/// The shard, of `shards` on its node, that holds a chunk of a slot of a placement group.
+/// The shard that has a chunk, for a slot of a placement group on a node with `shards` shards.
 #[must_use]
 pub fn shard_of(group: crate::ids::GroupId, slot: Slot, turn: u32, shards: u16) -> crate::ids::ShardId {
     assert!(shards > 0, "a data node has at least one shard");
-    // Consecutive slots go to consecutive shards, so that few slots still use every core.
+    // Consecutive slots go to consecutive shards, so that even a few slots use every core.
     crate::ids::ShardId(((u64::from(group.0) + u64::from(slot.0) + u64::from(turn)) % u64::from(shards)) as u16)
 }
 

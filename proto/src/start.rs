@@ -1,23 +1,25 @@
-//! Starts of a node's process, and which of two processes that claim to be one node must not act (R3).
+//! Starts of a node's process. They decide which of two processes that claim to be the same node must not act (R3).
 //!
-//! A folder can be copied. Its copies count their starts alike, so the number alone does not tell them apart: each start
-//! also draws a mark, and a folder keeps the marks of its starts since the last one that the cluster heard of. The
-//! catalog notes the mark of the start that it heard last. A process whose folder has another start in that place is on
-//! a copy.
+//! A folder can be copied, and the copies count their starts alike. So the number alone does not distinguish them. Each
+//! start therefore also draws a random mark. The folder keeps the marks of its starts since the last one that the
+//! cluster has heard of, and the catalog keeps the mark of that last one. If a process's folder has another mark for
+//! that start, the folder is a copy.
 //!
-//! An objection holds whoever makes it, however old its catalog: a start that the catalog heard stays heard.
+//! An objection is final, however old the catalog is that it comes from: a start that a catalog knows has really
+//! happened.
 
 use std::cmp::Ordering;
 
 use crate::ids::{Incarnation, NodeId, StartMark};
 
-/// A start of a node's process, as its folder tells it.
+/// A start of a node's process, as recorded in its folder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Start {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub mark: StartMark,
-    /// Earlier starts of the same folder, since the last one that the cluster is known to have heard of, that one first.
+    /// Earlier starts of the same folder, in order. The first is the last one that the cluster is known to have heard
+    /// of.
     pub before: Vec<PastStart>,
 }
 
@@ -28,7 +30,7 @@ pub struct PastStart {
     pub mark: StartMark,
 }
 
-/// The last start of a node that a catalog knows of.
+/// The last start of a node that a catalog knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeardStart {
     pub incarnation: Incarnation,
@@ -36,7 +38,7 @@ pub struct HeardStart {
 }
 
 impl Start {
-    /// A start that says no more than its number.
+    /// A start without a mark.
     #[must_use]
     pub fn unmarked(node: NodeId, incarnation: Incarnation) -> Self {
         Self { node, incarnation, mark: StartMark::NONE, before: Vec::new() }
@@ -51,7 +53,7 @@ impl Start {
 }
 
 impl HeardStart {
-    /// Why the process of `start` must not act, now that this start was heard.
+    /// Why the process of `start` must not act, given that `self` is the last known start of its node.
     #[must_use]
     pub fn objection(&self, start: &Start) -> Option<String> {
         let Start { node, incarnation, .. } = start;
@@ -61,7 +63,8 @@ impl HeardStart {
                 self.incarnation
             ));
         }
-        // A start before all that the folder remembers: the cluster heard of a later one of the folder's.
+        // If the folder no longer remembers this start, the cluster has heard of a later one, and this catalog is
+        // behind. Then there is no objection.
         let own = start.mark_of(self.incarnation)?;
         let is_other = own.is_said() && self.mark.is_said() && own != self.mark;
         is_other.then(|| {
@@ -96,7 +99,7 @@ mod tests {
     fn the_folder_of_the_start_that_was_heard_goes_on() {
         check((5, 50), &start(5, 50, &[]), "");
         check((5, 50), &start(6, 60, &[(5, 50)]), "");
-        // Several starts while nobody could hear of them.
+        // The node was started several times while it could not reach the cluster.
         check((5, 50), &start(8, 80, &[(5, 50), (6, 60), (7, 70)]), "");
         check((7, 70), &start(8, 80, &[(5, 50), (6, 60), (7, 70)]), "");
     }
@@ -105,7 +108,7 @@ mod tests {
     fn a_copy_of_the_folder_does_not() {
         let copy = "start 6 of node 2 was another process: this data folder is a copy of its";
         check((6, 61), &start(6, 60, &[(5, 50)]), copy);
-        // Started more often than the other one.
+        // The copy has had more starts than the original.
         check((6, 61), &start(9, 90, &[(5, 50), (6, 60), (7, 70), (8, 80)]), copy);
         check((7, 70), &start(6, 60, &[(5, 50)]), "node 2 was started elsewhere, for start 7; this is start 6");
     }

@@ -54,7 +54,7 @@ impl TimeRange {
     }
 }
 
-/// Start of the bucket of `width` that holds `value`, with buckets aligned to `origin`.
+/// Start of the bucket of `width` that contains `value`, with buckets aligned to `origin`.
 ///
 /// `None` when `width` is not positive or the start lies outside `i64`.
 #[must_use]
@@ -62,15 +62,16 @@ pub fn bucket_start(value: i64, width: i64, origin: i64) -> Option<i64> {
     if width <= 0 {
         return None;
     }
-    // The origin is reduced to one width first, so that only the true result can overflow.
+    // The origin is reduced to less than one width first. So only the final result can overflow.
     let shift = origin.rem_euclid(width);
     let offset = i128::from(value) - i128::from(shift);
     let start = offset.div_euclid(i128::from(width)) * i128::from(width) + i128::from(shift);
     i64::try_from(start).ok()
 }
 
-/// The chunk interval that holds `time`: aligned to 1970-01-01 as TimescaleDB's chunks are, cut at the ends of time. It is
-/// never empty: the last moment is in the last interval, also where the next one would begin with it.
+/// The chunk interval that contains `time`. Intervals are aligned to 1970-01-01, as in TimescaleDB, and cut off at the
+/// ends of time. No interval is empty: the last moment belongs to the last interval, even where another one would begin
+/// with it.
 #[must_use]
 pub fn chunk_range(time: TimeUs, interval_us: i64) -> TimeRange {
     assert!(interval_us > 0, "a chunk interval is positive");

@@ -6,7 +6,7 @@
 //! | smallint, integer, bigint | Int16, Int32, Int64 | |
 //! | real, double precision | Float32, Float64 | |
 //! | numeric(p,s) | Decimal128(p,s) | |
-//! | numeric | Decimal128(38,16) | a value that needs more digits is refused, never rounded |
+//! | numeric | LargeBinary | any number, as [`crate::numeric`] writes it |
 //! | text, varchar(n), char(n) | Utf8 | char(n) without the spaces at its end |
 //! | timestamptz, timestamp | Timestamp(us, UTC), Timestamp(us) | infinities at the ends of i64 |
 //! | date | Date32 | infinities at the ends of i32 |
@@ -31,12 +31,12 @@ pub enum SqlType {
     Int8,
     Float4,
     Float8,
-    /// Precision and scale, or `None` for a numeric without limits of its own.
+    /// Precision and scale; `None` for a numeric without limits.
     Numeric(Option<(u8, i8)>),
     Text,
-    /// Length in characters, or `None`.
+    /// Length in characters; `None` for any length.
     Varchar(Option<u32>),
-    /// Length in characters; values are held without the spaces at their end, and shown padded.
+    /// Length in characters. Values are stored without trailing spaces, and shown padded.
     Char(u32),
     Timestamptz,
     Timestamp,
@@ -49,15 +49,22 @@ pub enum SqlType {
     Array(Box<SqlType>),
 }
 
-/// Key of the Arrow field metadata that holds the SQL type's name, where the Arrow type alone does not tell it.
+/// Key of the Arrow field metadata with the name of the SQL type, for Arrow types that several SQL types share.
 pub const SQL_TYPE_KEY: &str = "meridian.type";
-/// Precision and scale of a `numeric` that was declared without them.
-pub const NUMERIC_UNLIMITED: (u8, i8) = (38, 16);
-/// Time zone of every timestamptz array; sessions render in their own.
+/// Precision and scale of columns that were declared `numeric` before [`crate::numeric`] existed. They keep their
+/// behaviour: a value that needs more digits is refused, never rounded, and trailing zeros are not shown. No column can
+/// be declared with this precision, which distinguishes them from numeric(38,16). Their values are decimals of
+/// [`NUMERIC_DIGITS_MAX`] digits.
+pub const NUMERIC_UNLIMITED: (u8, i8) = (39, 16);
+/// Most digits of a numeric with precision and scale.
+pub const NUMERIC_DIGITS_MAX: u8 = 38;
+/// The name of numerics without limits in files and in the catalog. There, `numeric` means the older columns.
+const STORED_NUMERIC: &str = "numeric(*)";
+/// Time zone of every timestamptz array. Each session shows times in its own zone.
 pub const UTC: &str = "UTC";
 
 impl SqlType {
-    /// The Arrow type that holds a column of this type.
+    /// The Arrow type of a column of this type.
     #[must_use]
     pub fn arrow(&self) -> DataType {
         match self {
@@ -67,9 +74,9 @@ impl SqlType {
             Self::Int8 => DataType::Int64,
             Self::Float4 => DataType::Float32,
             Self::Float8 => DataType::Float64,
-            Self::Numeric(limits) => {
-                let (precision, scale) = limits.unwrap_or(NUMERIC_UNLIMITED);
-                DataType::Decimal128(precision, scale)
+            Self::Numeric(None) => DataType::LargeBinary,
+            Self::Numeric(Some((precision, scale))) => {
+                DataType::Decimal128((*precision).min(NUMERIC_DIGITS_MAX), *scale)
             }
             Self::Text | Self::Varchar(_) | Self::Char(_) | Self::Jsonb => DataType::Utf8,
             Self::Timestamptz => DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::from(UTC))),
@@ -83,22 +90,26 @@ impl SqlType {
         }
     }
 
-    /// An Arrow field of this type that remembers its SQL type.
+    /// An Arrow field of this type, with the SQL type in its metadata.
     #[must_use]
     pub fn field(&self, name: &str, nullable: bool) -> Field {
-        Field::new(name, self.arrow(), nullable).with_metadata([(SQL_TYPE_KEY.to_owned(), self.to_string())].into())
+        Field::new(name, self.arrow(), nullable).with_metadata([(SQL_TYPE_KEY, self.to_string())])
     }
 
-    /// The SQL type of an Arrow field: the one it remembers, else the natural one of its Arrow type.
+    /// The SQL type of an Arrow field: the one in its metadata, or else the natural one of its Arrow type.
     ///
-    /// `None` for Arrow types that no SQL type of ours is held in.
+    /// `None` for Arrow types that are not used for any SQL type.
     #[must_use]
     pub fn of_field(field: &Field) -> Option<Self> {
         if let Some(name) = field.metadata().get(SQL_TYPE_KEY)
             && let Some(sql_type) = Self::parse(name)
-            && sql_type.arrow() == *field.data_type()
         {
-            return Some(sql_type);
+            // Older columns without limits have the same type name.
+            let older = sql_type.older();
+            let named = std::iter::once(sql_type).chain(older);
+            if let Some(found) = named.into_iter().find(|sql_type| sql_type.arrow() == *field.data_type()) {
+                return Some(found);
+            }
         }
         Self::of_arrow(field.data_type())
     }
@@ -114,6 +125,11 @@ impl SqlType {
             DataType::UInt64 => Self::Numeric(Some((20, 0))),
             DataType::Float16 | DataType::Float32 => Self::Float4,
             DataType::Float64 => Self::Float8,
+            // Results that were computed from older columns without limits. A column that was declared numeric(38,16)
+            // has its type in the metadata.
+            DataType::Decimal128(NUMERIC_DIGITS_MAX, scale) if *scale == NUMERIC_UNLIMITED.1 => {
+                Self::Numeric(Some(NUMERIC_UNLIMITED))
+            }
             DataType::Decimal128(p, s) => Self::Numeric(Some((*p, *s))),
             DataType::Utf8 | DataType::LargeUtf8 | DataType::Utf8View | DataType::Null => Self::Text,
             DataType::Timestamp(_, Some(_)) => Self::Timestamptz,
@@ -122,7 +138,8 @@ impl SqlType {
             DataType::Time32(_) | DataType::Time64(_) => Self::Time,
             DataType::Interval(_) | DataType::Duration(_) => Self::Interval,
             DataType::FixedSizeBinary(16) => Self::Uuid,
-            DataType::Binary | DataType::LargeBinary | DataType::BinaryView => Self::Bytea,
+            DataType::LargeBinary => Self::Numeric(None),
+            DataType::Binary | DataType::BinaryView => Self::Bytea,
             DataType::List(f) | DataType::LargeList(f) => Self::Array(Box::new(Self::of_field(f)?)),
             DataType::Dictionary(_, value) => Self::of_arrow(value)?,
             _ => return None,
@@ -178,6 +195,7 @@ impl SqlType {
     #[must_use]
     pub fn typmod(&self) -> i32 {
         match self {
+            Self::Numeric(Some(limits)) if *limits == NUMERIC_UNLIMITED => -1,
             Self::Numeric(Some((precision, scale))) => ((i32::from(*precision) << 16) | i32::from(*scale)) + 4,
             Self::Varchar(Some(length)) | Self::Char(length) => i32::try_from(*length).map_or(-1, |n| n + 4),
             Self::Array(element) => element.typmod(),
@@ -198,7 +216,8 @@ impl SqlType {
         }
     }
 
-    /// Parses a name as [`fmt::Display`] prints it, or one of PostgreSQL's short names (`int4`, `timestamptz`, `_int4` not).
+    /// Parses a name as [`fmt::Display`] prints it, or one of PostgreSQL's short names (`int4`, `timestamptz`, `_int4`
+    /// not).
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let name = name.trim().to_ascii_lowercase();
@@ -238,14 +257,46 @@ impl SqlType {
         })
     }
 
-    /// Whether a hypertable can have its time dimension on a column of this type.
+    /// For a type with numerics without limits: the type that its name meant in older releases.
+    fn older(&self) -> Option<Self> {
+        match self {
+            Self::Numeric(None) => Some(Self::Numeric(Some(NUMERIC_UNLIMITED))),
+            Self::Array(element) => Some(Self::Array(Box::new(element.older()?))),
+            _ => None,
+        }
+    }
+
+    /// The name in files and in the catalog.
+    #[must_use]
+    pub fn stored_name(&self) -> String {
+        match self {
+            Self::Numeric(None) => STORED_NUMERIC.to_owned(),
+            Self::Array(element) => format!("{}[]", element.stored_name()),
+            other => other.to_string(),
+        }
+    }
+
+    /// The type with this stored name.
+    #[must_use]
+    pub fn parse_stored(name: &str) -> Option<Self> {
+        if let Some(element) = name.strip_suffix("[]") {
+            return Some(Self::Array(Box::new(Self::parse_stored(element)?)));
+        }
+        match name {
+            STORED_NUMERIC => Some(Self::Numeric(None)),
+            "numeric" => Some(Self::Numeric(Some(NUMERIC_UNLIMITED))),
+            name => Self::parse(name),
+        }
+    }
+
+    /// Whether a column of this type can be the time dimension of a hypertable.
     #[must_use]
     pub fn is_time(&self) -> bool {
         matches!(self, Self::Timestamptz | Self::Timestamp | Self::Date | Self::Int2 | Self::Int4 | Self::Int8)
     }
 }
 
-/// The name that PostgreSQL's `format_type` gives.
+/// Writes the name that PostgreSQL's `format_type` returns.
 impl fmt::Display for SqlType {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -255,7 +306,7 @@ impl fmt::Display for SqlType {
             Self::Int8 => f.write_str("bigint"),
             Self::Float4 => f.write_str("real"),
             Self::Float8 => f.write_str("double precision"),
-            Self::Numeric(None) => f.write_str("numeric"),
+            Self::Numeric(None | Some(NUMERIC_UNLIMITED)) => f.write_str("numeric"),
             Self::Numeric(Some((precision, scale))) => write!(f, "numeric({precision},{scale})"),
             Self::Text => f.write_str("text"),
             Self::Varchar(None) => f.write_str("character varying"),
@@ -294,8 +345,23 @@ mod tests {
             assert_eq!(SqlType::parse(&sql_type.to_string()), Some(sql_type.clone()));
             assert_eq!(SqlType::of_field(&sql_type.field("c", true)), Some(sql_type));
         }
+        let older = SqlType::Numeric(Some(NUMERIC_UNLIMITED));
+        let olds = SqlType::Array(Box::new(older.clone()));
+        assert_eq!(SqlType::of_field(&olds.field("c", true)), Some(olds));
+        assert_eq!((older.to_string().as_str(), SqlType::of_field(&older.field("c", true))), ("numeric", Some(older)));
         assert_eq!(SqlType::parse("geometry"), None);
         assert_eq!(SqlType::parse("numeric(12"), None);
+    }
+
+    #[test]
+    fn columns_of_older_files_keep_their_numerics() {
+        let older = SqlType::Numeric(Some(NUMERIC_UNLIMITED));
+        assert_eq!((SqlType::parse_stored("numeric"), older.stored_name().as_str()), (Some(older.clone()), "numeric"));
+        for sql_type in [SqlType::Numeric(None), SqlType::Numeric(Some((12, 2))), SqlType::Date, older] {
+            let array = SqlType::Array(Box::new(sql_type.clone()));
+            assert_eq!(SqlType::parse_stored(&sql_type.stored_name()), Some(sql_type));
+            assert_eq!(SqlType::parse_stored(&array.stored_name()), Some(array));
+        }
     }
 
     #[test]

@@ -1,13 +1,13 @@
-//! The catalog's nouns.
+//! Objects of the catalog.
 
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::{
-    CatalogDelta, Cell, Chunk, ChunkState, Hypertable, Node, NodeRole, NodeState, Noun, NounKey, PlacementGroup,
-    Setting, SpaceDimension, Table, TableKind,
+    CatalogDelta, Cell, Chunk, ChunkState, Hypertable, Node, NodeRole, NodeState, Noun, NounKey, PastInterval,
+    PlacementGroup, Setting, SpaceDimension, Table, TableKind,
 };
 use crate::compression::{Compression, OrderBy};
 use crate::ids::{
-    CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Incarnation, NodeId, SchemaVersion, Slot, TableId,
+    CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Incarnation, JobId, NodeId, RoleId, SchemaVersion, Slot, TableId,
 };
 use crate::modifier::Modifier;
 use crate::schema::{Column, TableSchema};
@@ -20,7 +20,7 @@ impl From<Column> for wire::Column {
         Self {
             id: column.id.0.into(),
             name: column.name,
-            sql_type: column.sql_type.to_string(),
+            sql_type: column.sql_type.stored_name(),
             not_null: column.not_null,
             default_sql: column.default,
             modifier: column.modifier.map(Modifier::typmod),
@@ -32,7 +32,7 @@ impl TryFrom<wire::Column> for Column {
     type Error = ConvertError;
 
     fn try_from(wire: wire::Column) -> Result<Self, ConvertError> {
-        let Some(sql_type) = SqlType::parse(&wire.sql_type) else {
+        let Some(sql_type) = SqlType::parse_stored(&wire.sql_type) else {
             return error(format!("unknown type {:.64?} of column {:.64?}", wire.sql_type, wire.name));
         };
         let modifier = wire.modifier.map(|typmod| match Modifier::of_typmod(&sql_type, typmod) {
@@ -87,6 +87,7 @@ impl From<Hypertable> for wire::Hypertable {
             id: hypertable.id,
             time_column: hypertable.time_column.0.into(),
             chunk_interval_us: hypertable.chunk_interval_us,
+            past_intervals: into_all(hypertable.past_intervals),
             space: into_all(hypertable.space),
             compression: hypertable.compression.map(Into::into),
         }
@@ -104,9 +105,27 @@ impl TryFrom<wire::Hypertable> for Hypertable {
             id: wire.id,
             time_column: ColumnId(narrow(wire.time_column, "column id")?),
             chunk_interval_us: wire.chunk_interval_us,
+            past_intervals: convert_all(wire.past_intervals)?,
             space: convert_all(wire.space)?,
             compression: wire.compression.map(TryInto::try_into).transpose()?,
         })
+    }
+}
+
+impl From<PastInterval> for wire::PastInterval {
+    fn from(past: PastInterval) -> Self {
+        Self { before: past.before.0, chunk_interval_us: past.chunk_interval_us }
+    }
+}
+
+impl TryFrom<wire::PastInterval> for PastInterval {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::PastInterval) -> Result<Self, ConvertError> {
+        if wire.chunk_interval_us <= 0 {
+            return error("past chunk interval is not positive");
+        }
+        Ok(Self { before: TimeUs(wire.before), chunk_interval_us: wire.chunk_interval_us })
     }
 }
 
@@ -161,6 +180,9 @@ impl From<Table> for wire::Table {
             group: table.group.0,
             replication_factor: table.replication_factor.into(),
             created: table.created.0,
+            constraints: into_all(table.constraints),
+            last_column: table.last_column.0.into(),
+            generated: into_all(table.generated),
         }
     }
 }
@@ -173,15 +195,20 @@ impl TryFrom<wire::Table> for Table {
             None => TableKind::Reference,
             Some(hypertable) => TableKind::Hypertable(hypertable.try_into()?),
         };
+        let schema: TableSchema = required(wire.schema, "table schema")?.try_into()?;
+        let greatest = schema.columns.iter().map(|column| column.id).max().unwrap_or_default();
         Ok(Self {
             id: TableId(wire.id),
             namespace: wire.namespace,
             name: wire.name,
-            schema: required(wire.schema, "table schema")?.try_into()?,
+            last_column: greatest.max(ColumnId(narrow(wire.last_column, "column id")?)),
+            schema,
             kind,
             group: GroupId(wire.group),
             replication_factor: narrow(wire.replication_factor, "replication factor")?,
             created: CatalogVersion(wire.created),
+            constraints: convert_all(wire.constraints)?,
+            generated: convert_all(wire.generated)?,
         })
     }
 }
@@ -384,6 +411,10 @@ impl From<Noun> for wire::Noun {
             Noun::Chunk(chunk) => Wire::Chunk(chunk.into()),
             Noun::Node(node) => Wire::Node(node.into()),
             Noun::Setting(setting) => Wire::Setting(setting.into()),
+            Noun::Object(object) => Wire::Object(object.into()),
+            Noun::Role(role) => Wire::Role(role.into()),
+            Noun::Access(access) => Wire::Access(access.into()),
+            Noun::Job(job) => Wire::Job(job.into()),
         };
         Self { noun: Some(noun) }
     }
@@ -400,6 +431,10 @@ impl TryFrom<wire::Noun> for Noun {
             Wire::Chunk(chunk) => Self::Chunk(chunk.try_into()?),
             Wire::Node(node) => Self::Node(node.try_into()?),
             Wire::Setting(setting) => Self::Setting(setting.try_into()?),
+            Wire::Object(object) => Self::Object(object.try_into()?),
+            Wire::Role(role) => Self::Role(role.try_into()?),
+            Wire::Access(access) => Self::Access(access.try_into()?),
+            Wire::Job(job) => Self::Job(job.try_into()?),
         })
     }
 }
@@ -413,6 +448,10 @@ impl From<NounKey> for wire::NounKey {
             NounKey::Chunk(id) => Wire::Chunk(id.0),
             NounKey::Node(id) => Wire::Node(id.0),
             NounKey::Setting(name) => Wire::Setting(name),
+            NounKey::Object(oid) => Wire::Object(oid),
+            NounKey::Role(role) => Wire::Role(role.0),
+            NounKey::Access(object) => Wire::Access(object),
+            NounKey::Job(job) => Wire::Job(job.0),
         };
         Self { key: Some(key) }
     }
@@ -429,6 +468,10 @@ impl TryFrom<wire::NounKey> for NounKey {
             Wire::Chunk(id) => Self::Chunk(ChunkId(id)),
             Wire::Node(id) => Self::Node(NodeId(id)),
             Wire::Setting(name) => Self::Setting(name),
+            Wire::Role(role) => Self::Role(RoleId(role)),
+            Wire::Access(object) => Self::Access(object),
+            Wire::Job(job) => Self::Job(JobId(job)),
+            Wire::Object(oid) => Self::Object(oid),
         })
     }
 }
@@ -469,6 +512,26 @@ impl TryFrom<wire::Cell> for Cell {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::constraint::{Constraint, ConstraintKind, ForeignKey, Generated, GeneratedKind, Key, ReferenceAction};
+    use crate::object::{Object, ObjectKind, Sequence, View};
+
+    fn object(kind: ObjectKind) -> Noun {
+        Noun::Object(Object { oid: 16_500, namespace: "public".into(), name: "o".into(), kind })
+    }
+
+    fn constraints() -> Vec<Constraint> {
+        let key = Key { is_primary: true, nulls_equal: false, is_index: false };
+        let foreign = ForeignKey {
+            table: TableId(16_384),
+            columns: vec![ColumnId(1)],
+            on_delete: ReferenceAction::Cascade,
+            on_update: ReferenceAction::NoAction,
+        };
+        let kinds =
+            [ConstraintKind::Key(key), ConstraintKind::Check("price > 0".into()), ConstraintKind::Foreign(foreign)];
+        let named = |(oid, kind)| Constraint { oid, name: format!("c{oid}"), columns: vec![ColumnId(2)], kind };
+        (16_400..).zip(kinds).map(named).collect()
+    }
 
     fn table(kind: TableKind) -> Table {
         let column = |id, name: &str, sql_type, default: Option<&str>| Column {
@@ -496,6 +559,12 @@ mod tests {
             group: GroupId(3),
             replication_factor: 2,
             created: CatalogVersion(77),
+            constraints: constraints(),
+            last_column: ColumnId(9),
+            generated: vec![
+                Generated { column: ColumnId(2), kind: GeneratedKind::Identity { is_always: true } },
+                Generated { column: ColumnId(7), kind: GeneratedKind::Stored("1".into()) },
+            ],
         }
     }
 
@@ -504,6 +573,7 @@ mod tests {
             id: 1,
             time_column: ColumnId(1),
             chunk_interval_us: 5,
+            past_intervals: vec![PastInterval { before: TimeUs(-3), chunk_interval_us: 4 }],
             space: vec![SpaceDimension { column: ColumnId(2), cells: 16 }],
             compression: Some(Compression {
                 segment_by: vec![ColumnId(2)],
@@ -551,6 +621,17 @@ mod tests {
             Noun::Node(node),
             Noun::Node(access),
             Noun::Setting(Setting { name: "timezone".into(), value: "UTC".into() }),
+            object(ObjectKind::Schema),
+            object(ObjectKind::View(View {
+                query: "SELECT 1".into(),
+                columns: vec!["a".into()],
+                types: vec![SqlType::Int4],
+            })),
+            object(ObjectKind::Sequence(Sequence { next: None, ..Sequence::default() })),
+            object(ObjectKind::Sequence(Sequence {
+                owner: Some((TableId(16_390), ColumnId(1))),
+                ..Sequence::default()
+            })),
         ]
     }
 

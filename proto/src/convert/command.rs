@@ -1,11 +1,16 @@
 //! Commands and replies.
 
 use super::catalog::{node_role, node_state};
+use super::role::{change_access, read_change};
 use super::{ConvertError, convert_all, into_all, narrow, required};
 use crate::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply, SetCompression};
 use crate::compression::{CompressionChange, OrderByName};
-use crate::ids::{ChunkId, Epoch, GroupId, Incarnation, NodeId, ProducerId, StartMark, TableId, Ts};
+use crate::ids::{
+    ChunkId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartMark, TableId, Ts,
+};
+use crate::object::SequenceRange;
 use crate::start::{PastStart, Start};
+use crate::time::TimeUs;
 use crate::wire;
 
 impl From<PastStart> for wire::PastStart {
@@ -49,6 +54,8 @@ impl From<CreateTable> for wire::CreateTable {
             name: create.name,
             columns: into_all(create.columns),
             if_not_exists: create.if_not_exists,
+            constraints: into_all(create.constraints),
+            generated: into_all(create.generated),
         }
     }
 }
@@ -62,6 +69,8 @@ impl TryFrom<wire::CreateTable> for CreateTable {
             name: wire.name,
             columns: convert_all(wire.columns)?,
             if_not_exists: wire.if_not_exists,
+            constraints: convert_all(wire.constraints)?,
+            generated: convert_all(wire.generated)?,
         })
     }
 }
@@ -177,8 +186,12 @@ impl From<Command> for wire::Command {
             Command::DropTable { namespace, name, if_exists } => {
                 Wire::DropTable(wire::DropTable { namespace, name, if_exists })
             }
+            Command::AlterTable { table, from } => {
+                Wire::AlterTable(wire::AlterTable { table: Some((*table).into()), from: from.0 })
+            }
             Command::CreateHypertable(create) => Wire::CreateHypertable(create.into()),
             Command::SetCompression(set) => Wire::SetCompression(set.into()),
+            Command::ChangeDimensions(change) => Wire::ChangeDimensions(change.into()),
             Command::AllocateChunks { cells, takes_turns } => {
                 Wire::AllocateChunks(wire::AllocateChunks { cells: into_all(cells), takes_turns })
             }
@@ -200,8 +213,39 @@ impl From<Command> for wire::Command {
             Command::ReopenChunk { chunk, epoch } => {
                 Wire::ReopenChunk(wire::ReopenChunk { chunk: chunk.0, epoch: epoch.0 })
             }
+            Command::DropChunks { table, chunks } => {
+                let chunks = chunks.into_iter().map(u64::from).collect();
+                Wire::DropChunks(wire::DropChunks { table: table.0, chunks })
+            }
+            Command::ForgetChunks { chunks } => {
+                Wire::ForgetChunks(wire::ForgetChunks { chunks: chunks.into_iter().map(|chunk| chunk.0).collect() })
+            }
+            Command::CreateObject { object, replaces, if_not_exists } => {
+                Wire::CreateObject(wire::CreateObject { object: Some(object.into()), replaces, if_not_exists })
+            }
+            Command::AlterObject(object) => Wire::AlterObject(object.into()),
+            Command::DropObject { oid } => Wire::DropObject(oid),
+            Command::AdvanceSequence { oid, count } => Wire::AdvanceSequence(wire::AdvanceSequence { oid, count }),
+            Command::CreateRole(role) => Wire::CreateRole((*role).into()),
+            Command::AlterRole(role) => Wire::AlterRole((*role).into()),
+            Command::DropRole { role } => Wire::DropRole(role.0),
+            Command::ChangeAccess { object, change } => Wire::ChangeAccess(change_access(object, change)),
             Command::AllocateProducer => Wire::AllocateProducer(wire::AllocateProducer {}),
             Command::ExtendOracle { upto } => Wire::ExtendOracle(wire::ExtendOracle { upto: upto.0 }),
+            Command::AllocateJob => Wire::AllocateJob(wire::AllocateJob {}),
+            Command::CreateJob(job) => Wire::CreateJob((*job).into()),
+            Command::AlterJob(alter) => Wire::AlterJob((*alter).into()),
+            Command::DropJob { id } => Wire::DropJob(id.0),
+            Command::StartJob { id, run, node, at } => {
+                Wire::StartJob(wire::StartJob { id: id.0, run, node: node.0, at: at.0 })
+            }
+            Command::FinishJob { id, run, at, next_start, failure } => Wire::FinishJob(wire::FinishJob {
+                id: id.0,
+                run,
+                at: at.0,
+                next_start: next_start.0,
+                failure: failure.map(Into::into),
+            }),
             Command::Batch(commands) => Wire::Batch(wire::CommandBatch { commands: into_all(commands) }),
         };
         Self { command: Some(command) }
@@ -211,7 +255,7 @@ impl From<Command> for wire::Command {
 impl TryFrom<wire::Command> for Command {
     type Error = ConvertError;
 
-    /// Batches within batches recurse as deep as prost's own limit lets a message nest.
+    /// Batches within batches recurse. prost's limit for nested messages bounds the depth.
     fn try_from(wire: wire::Command) -> Result<Self, ConvertError> {
         use wire::command::Command as Wire;
         Ok(match required(wire.command, "command")? {
@@ -219,8 +263,13 @@ impl TryFrom<wire::Command> for Command {
             Wire::DropTable(drop) => {
                 Self::DropTable { namespace: drop.namespace, name: drop.name, if_exists: drop.if_exists }
             }
+            Wire::AlterTable(alter) => Self::AlterTable {
+                table: Box::new(required(alter.table, "table")?.try_into()?),
+                from: SchemaVersion(alter.from),
+            },
             Wire::CreateHypertable(create) => Self::CreateHypertable(create.try_into()?),
             Wire::SetCompression(set) => Self::SetCompression(set.try_into()?),
+            Wire::ChangeDimensions(change) => Self::ChangeDimensions(change.try_into()?),
             Wire::AllocateChunks(allocate) => {
                 Self::AllocateChunks { cells: convert_all(allocate.cells)?, takes_turns: allocate.takes_turns }
             }
@@ -240,8 +289,43 @@ impl TryFrom<wire::Command> for Command {
             Wire::RemoveNode(remove) => Self::RemoveNode { node: NodeId(remove.node) },
             Wire::SetSetting(set) => Self::SetSetting { name: set.name, value: set.value },
             Wire::ReopenChunk(reopen) => Self::ReopenChunk { chunk: ChunkId(reopen.chunk), epoch: Epoch(reopen.epoch) },
+            Wire::DropChunks(drop) => {
+                Self::DropChunks { table: TableId(drop.table), chunks: drop.chunks.into_iter().map(ChunkId).collect() }
+            }
+            Wire::ForgetChunks(forget) => {
+                Self::ForgetChunks { chunks: forget.chunks.into_iter().map(ChunkId).collect() }
+            }
+            Wire::CreateObject(create) => Self::CreateObject {
+                object: required(create.object, "object")?.try_into()?,
+                replaces: create.replaces,
+                if_not_exists: create.if_not_exists,
+            },
+            Wire::AlterObject(object) => Self::AlterObject(object.try_into()?),
+            Wire::DropObject(oid) => Self::DropObject { oid },
+            Wire::AdvanceSequence(advance) => Self::AdvanceSequence { oid: advance.oid, count: advance.count },
+            Wire::CreateRole(role) => Self::CreateRole(Box::new(role.try_into()?)),
+            Wire::AlterRole(role) => Self::AlterRole(Box::new(role.try_into()?)),
+            Wire::DropRole(role) => Self::DropRole { role: RoleId(role) },
+            Wire::ChangeAccess(change) => {
+                let (object, change) = read_change(change)?;
+                Self::ChangeAccess { object, change }
+            }
             Wire::AllocateProducer(_) => Self::AllocateProducer,
             Wire::ExtendOracle(extend) => Self::ExtendOracle { upto: Ts(extend.upto) },
+            Wire::AllocateJob(_) => Self::AllocateJob,
+            Wire::CreateJob(job) => Self::CreateJob(Box::new(job.try_into()?)),
+            Wire::AlterJob(alter) => Self::AlterJob(Box::new(alter.try_into()?)),
+            Wire::DropJob(id) => Self::DropJob { id: JobId(id) },
+            Wire::StartJob(start) => {
+                Self::StartJob { id: JobId(start.id), run: start.run, node: NodeId(start.node), at: TimeUs(start.at) }
+            }
+            Wire::FinishJob(finish) => Self::FinishJob {
+                id: JobId(finish.id),
+                run: finish.run,
+                at: TimeUs(finish.at),
+                next_start: TimeUs(finish.next_start),
+                failure: finish.failure.map(Into::into),
+            },
             Wire::Batch(batch) => Self::Batch(convert_all(batch.commands)?),
         })
     }
@@ -262,6 +346,10 @@ impl From<Reply> for wire::Reply {
             }
             Reply::Node(node) => Wire::Node(node.0),
             Reply::Producer(producer) => Wire::Producer(producer.0),
+            Reply::Sequence(SequenceRange { first, count, increment }) => {
+                Wire::Sequence(wire::SequenceReply { first, count, increment })
+            }
+            Reply::Job(id) => Wire::Job(id.0),
             Reply::Batch(replies) => Wire::Batch(wire::ReplyBatch { replies: into_all(replies) }),
         };
         Self { reply: Some(reply) }
@@ -283,6 +371,10 @@ impl TryFrom<wire::Reply> for Reply {
             Wire::Chunks(chunks) => Self::Chunks(chunks.chunks.into_iter().map(ChunkId).collect()),
             Wire::Node(node) => Self::Node(NodeId(node)),
             Wire::Producer(producer) => Self::Producer(ProducerId(producer)),
+            Wire::Sequence(wire::SequenceReply { first, count, increment }) => {
+                Self::Sequence(SequenceRange { first, count, increment })
+            }
+            Wire::Job(id) => Self::Job(JobId(id)),
             Wire::Batch(batch) => Self::Batch(convert_all(batch.replies)?),
         })
     }
@@ -296,7 +388,6 @@ mod tests {
     use crate::catalog::{Cell, NodeRole, NodeState};
     use crate::ids::{ColumnId, Slot};
     use crate::schema::Column;
-    use crate::time::TimeUs;
     use crate::types::SqlType;
 
     fn commands() -> Vec<Command> {
@@ -336,6 +427,8 @@ mod tests {
                 name: "weather".into(),
                 columns: vec![column],
                 if_not_exists: true,
+                constraints: vec![],
+                generated: vec![],
             }),
             Command::DropTable { namespace: "public".into(), name: "weather".into(), if_exists: true },
             Command::CreateHypertable(CreateHypertable {
@@ -368,6 +461,7 @@ mod tests {
             Command::SetSetting { name: "a".into(), value: None },
             Command::SetSetting { name: "a".into(), value: Some(String::new()) },
             Command::ReopenChunk { chunk: ChunkId(1), epoch: Epoch(2) },
+            Command::ForgetChunks { chunks: vec![ChunkId(3), ChunkId(u64::MAX)] },
             Command::AllocateProducer,
             Command::ExtendOracle { upto: Ts(u64::MAX) },
             Command::Batch(vec![]),

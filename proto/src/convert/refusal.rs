@@ -8,8 +8,8 @@ use crate::ids::{CatalogVersion, ChunkId, Epoch, SchemaVersion, Ts};
 use crate::refusal::Refusal;
 use crate::wire;
 
-/// Longest text of a refusal in a status. Status and details travel as HTTP/2 headers, which peers take 16 KiB of:
-/// details in base64 (4/3) and a short percent-encoded message stay well below.
+/// Longest text of a refusal in a status. Status and details are sent as HTTP/2 headers, of which peers accept 16 KiB.
+/// Details in base64 (4/3) and a short percent-encoded message stay well below.
 const TEXT_BYTES_MAX: usize = 4096;
 /// Longest message beside the details, before percent-encoding.
 const MESSAGE_BYTES_MAX: usize = 512;
@@ -95,8 +95,8 @@ impl From<Refusal> for Status {
 }
 
 impl Refusal {
-    /// The refusal that a status carries; for one without details, what its code says: a peer that could not be
-    /// reached, whose connection broke, or that did not answer in time is unavailable; anything else broke the protocol.
+    /// The refusal in a status. For a status without details its code decides. `Unavailable`: the peer could not be
+    /// reached, the connection broke, or there was no answer in time. Any other code is a violation of the protocol.
     #[must_use]
     #[expect(clippy::needless_pass_by_value, reason = "a status is consumed where it is understood")]
     pub fn from_status(status: Status) -> Self {
@@ -106,7 +106,7 @@ impl Refusal {
         {
             return refusal;
         }
-        // Only a status that was made on this side has a cause: the connection broke, whatever the code.
+        // Only a status that was created on this side has a source. Then the connection broke, whatever the code says.
         let is_broken = std::error::Error::source(&status).is_some();
         match status.code() {
             _ if is_broken => Self::Unavailable(status.message().to_owned()),
@@ -117,7 +117,7 @@ impl Refusal {
         }
     }
 
-    /// The gRPC code that comes nearest, for clients that do not read the details.
+    /// The closest gRPC code, for clients that do not read the details.
     fn code(&self) -> Code {
         match self {
             Self::StaleEpoch { .. } | Self::NotPrimary { .. } | Self::Unavailable(_) | Self::NodeDown(_) => {
@@ -166,7 +166,7 @@ fn shorten(text: &mut String) {
     *text = cut(std::mem::take(text), TEXT_BYTES_MAX);
 }
 
-/// The text, or its start with an ellipsis.
+/// The text, cut off with an ellipsis if it is too long.
 fn cut(mut text: String, bytes_max: usize) -> String {
     if text.len() > bytes_max {
         let end = (0..=bytes_max).rev().find(|at| text.is_char_boundary(*at)).unwrap_or(0);

@@ -1,0 +1,100 @@
+//! Constraints on a table's rows: keys, conditions, and references to other tables.
+
+use crate::ids::{ColumnId, TableId};
+
+/// A column whose values the table generates.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Generated {
+    pub column: ColumnId,
+    pub kind: GeneratedKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum GeneratedKind {
+    /// Values come from the sequence in the column's DEFAULT.
+    Identity {
+        /// GENERATED ALWAYS: statements cannot give a value.
+        is_always: bool,
+    },
+    /// SQL text of an expression over the row's other columns.
+    Stored(String),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Constraint {
+    /// OID, assigned by the catalog. Constraints are objects to SQL clients.
+    pub oid: u32,
+    /// Unique within the table.
+    pub name: String,
+    /// Columns of the constraint, in the order of its definition.
+    pub columns: Vec<ColumnId>,
+    pub kind: ConstraintKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConstraintKind {
+    Key(Key),
+    /// SQL text of a condition that must not be false for any row.
+    Check(String),
+    Foreign(ForeignKey),
+    /// An index without any constraint, kept only as an object with a name. Text with method, columns and condition.
+    Index(String),
+}
+
+/// A key: no two rows have the same values.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Key {
+    pub is_primary: bool,
+    /// NULLS NOT DISTINCT: NULLs count as equal.
+    pub nulls_equal: bool,
+    /// Created by CREATE UNIQUE INDEX, so not a constraint to SQL clients.
+    pub is_index: bool,
+}
+
+/// A foreign key: the values exist in a key of another table, or one of them is NULL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ForeignKey {
+    pub table: TableId,
+    /// Columns of the other table's key, in the order of this constraint's columns.
+    pub columns: Vec<ColumnId>,
+    pub on_delete: ReferenceAction,
+    pub on_update: ReferenceAction,
+}
+
+/// The effect on referencing rows when the referenced row is deleted or changed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ReferenceAction {
+    /// The statement is refused.
+    #[default]
+    NoAction,
+    Restrict,
+    Cascade,
+    SetNull,
+    SetDefault,
+}
+
+impl Constraint {
+    #[must_use]
+    pub fn key(&self) -> Option<&Key> {
+        match &self.kind {
+            ConstraintKind::Key(key) => Some(key),
+            _ => None,
+        }
+    }
+
+    #[must_use]
+    pub fn foreign(&self) -> Option<&ForeignKey> {
+        match &self.kind {
+            ConstraintKind::Foreign(foreign) => Some(foreign),
+            _ => None,
+        }
+    }
+
+    /// Whether this is a key over exactly these columns, in any order.
+    #[must_use]
+    pub fn is_key_of(&self, columns: &[ColumnId]) -> bool {
+        self.key().is_some()
+            && self.columns.len() == columns.len()
+            && columns.iter().all(|column| self.columns.contains(column))
+    }
+}

@@ -1,0 +1,94 @@
+//! Objects of SQL schemas.
+
+use super::{ConvertError, error, narrow, required};
+use crate::ids::{ColumnId, TableId};
+use crate::object::{Object, ObjectKind, Sequence, View};
+use crate::types::SqlType;
+use crate::wire;
+
+impl From<Object> for wire::Object {
+    fn from(object: Object) -> Self {
+        use wire::object::Kind as Wire;
+        let kind = match object.kind {
+            ObjectKind::Sequence(sequence) => Wire::Sequence(sequence.into()),
+            ObjectKind::View(view) => Wire::View(view.into()),
+            ObjectKind::Schema => Wire::Schema(wire::Done {}),
+        };
+        Self { oid: object.oid, namespace: object.namespace, name: object.name, kind: Some(kind) }
+    }
+}
+
+impl TryFrom<wire::Object> for Object {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Object) -> Result<Self, ConvertError> {
+        use wire::object::Kind as Wire;
+        let kind = match required(wire.kind, "kind of an object")? {
+            Wire::Sequence(sequence) => ObjectKind::Sequence(sequence.try_into()?),
+            Wire::View(view) => ObjectKind::View(view.try_into()?),
+            Wire::Schema(_) => ObjectKind::Schema,
+        };
+        Ok(Self { oid: wire.oid, namespace: wire.namespace, name: wire.name, kind })
+    }
+}
+
+impl From<View> for wire::View {
+    fn from(view: View) -> Self {
+        let types = view.types.iter().map(SqlType::stored_name).collect();
+        Self { query: view.query, columns: view.columns, types }
+    }
+}
+
+impl TryFrom<wire::View> for View {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::View) -> Result<Self, ConvertError> {
+        let read = |name: &String| match SqlType::parse_stored(name) {
+            Some(sql_type) => Ok(sql_type),
+            None => error(format!("unknown type {name:.64?} of a view's column")),
+        };
+        let types = wire.types.iter().map(read).collect::<Result<Vec<_>, _>>()?;
+        if types.len() != wire.columns.len() {
+            return error("a view's columns and their types are not as many");
+        }
+        Ok(Self { query: wire.query, columns: wire.columns, types })
+    }
+}
+
+impl From<Sequence> for wire::Sequence {
+    fn from(sequence: Sequence) -> Self {
+        let owner = sequence.owner;
+        Self {
+            next: sequence.next,
+            start: sequence.start,
+            increment: sequence.increment,
+            min: sequence.min,
+            max: sequence.max,
+            cycles: sequence.cycles,
+            owner_table: owner.map_or(0, |(table, _)| table.0),
+            owner_column: owner.map_or(0, |(_, column)| column.0.into()),
+        }
+    }
+}
+
+impl TryFrom<wire::Sequence> for Sequence {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Sequence) -> Result<Self, ConvertError> {
+        if wire.increment == 0 || wire.min > wire.max {
+            return error("a sequence without values");
+        }
+        let owner = (wire.owner_table != 0).then(|| {
+            Ok::<_, ConvertError>((TableId(wire.owner_table), ColumnId(narrow(wire.owner_column, "column id")?)))
+        });
+        Ok(Self {
+            next: wire.next,
+            start: wire.start,
+            increment: wire.increment,
+            min: wire.min,
+            max: wire.max,
+            cycles: wire.cycles,
+            owner: owner.transpose()?,
+        })
+    }
+}

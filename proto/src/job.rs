@@ -1,0 +1,91 @@
+//! Jobs: procedures that the cluster runs by itself, on a schedule.
+
+use arrow::datatypes::IntervalMonthDayNano;
+
+use crate::catalog::{Node, NodeState};
+use crate::ids::{Incarnation, JobId, NodeId, TableId};
+use crate::time::TimeUs;
+
+/// Id of the first job. TimescaleDB keeps lower ids for jobs of its own.
+pub const FIRST_JOB: u32 = 1000;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Job {
+    pub id: JobId,
+    /// Name of the procedure that each run calls.
+    pub procedure: String,
+    /// Hypertable that the job maintains. The hypertable's owner is the owner of the job.
+    pub table: TableId,
+    /// Arguments of the procedure, as the text of a JSON object.
+    pub config: String,
+    pub schedule: Schedule,
+    /// Whether the cluster runs the job by itself.
+    pub is_scheduled: bool,
+    pub history: JobHistory,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Schedule {
+    pub interval: IntervalMonthDayNano,
+    /// Start of the first run.
+    pub initial_start: Option<TimeUs>,
+    /// Whether runs start at whole intervals after `initial_start`, and not an interval after the end of the last run.
+    pub is_fixed: bool,
+    /// Time zone in which days and months of the interval are counted; `None` for UTC.
+    pub time_zone: Option<String>,
+    /// Time after which a run is canceled; zero for no limit.
+    pub runtime_max: IntervalMonthDayNano,
+    /// Consecutive failures after which the job is no longer scheduled; -1 for no limit.
+    pub retries_max: i32,
+    /// Wait after a failure.
+    pub retry_period: IntervalMonthDayNano,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobHistory {
+    /// `None` while the job runs.
+    pub next_start: Option<TimeUs>,
+    /// Holder of the current run.
+    pub lease: Option<Lease>,
+    pub last_start: Option<TimeUs>,
+    pub last_finish: Option<TimeUs>,
+    pub last_success: Option<TimeUs>,
+    pub has_succeeded: bool,
+    /// Number of runs that were started. It is also the number of the last run.
+    pub runs: u64,
+    pub successes: u64,
+    pub failures: u64,
+    pub failures_in_a_row: u32,
+    /// The last errors, the newest at the end.
+    pub errors: Vec<JobError>,
+}
+
+/// The process that runs a job. The lease ends with the process, since only one that lives can finish the run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Lease {
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct JobError {
+    pub start: TimeUs,
+    pub finish: TimeUs,
+    /// `None` for a run whose process ended.
+    pub sqlstate: Option<String>,
+    pub message: String,
+}
+
+/// An interval of no length.
+#[must_use]
+pub fn no_time() -> IntervalMonthDayNano {
+    IntervalMonthDayNano { months: 0, days: 0, nanoseconds: 0 }
+}
+
+impl Lease {
+    /// Whether the process still lives. `holder` is the catalog's entry of the lease's node.
+    #[must_use]
+    pub fn holds(&self, holder: Option<&Node>) -> bool {
+        holder.is_some_and(|node| node.state != NodeState::Dead && node.incarnation == self.incarnation)
+    }
+}

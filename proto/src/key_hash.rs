@@ -1,0 +1,88 @@
+//! Hashes of keys: XXH3-128 of the values' bytes in an order-preserving form. Values that are equal in SQL have the
+//! same hash. Only running transactions compare these hashes; they are never stored.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, Float32Array, Float64Array, LargeBinaryArray, StringArray};
+use arrow::datatypes::{DataType, Float32Type, Float64Type};
+use arrow::error::ArrowError;
+use arrow::row::{RowConverter, SortField};
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use crate::numeric;
+use crate::types::SqlType;
+
+/// The hash of each row's key. `None` if a part of the key is NULL and `nulls_equal` is not set. Each constraint has
+/// its own `seed`, and its columns always have the same types.
+pub fn key_hashes(
+    columns: &[(ArrayRef, &SqlType)],
+    nulls_equal: bool,
+    seed: u64,
+) -> Result<Vec<Option<u128>>, ArrowError> {
+    let columns: Vec<ArrayRef> = columns.iter().map(|(values, sql_type)| canonical(values, sql_type)).collect();
+    let converter = RowConverter::new(columns.iter().map(|of| SortField::new(of.data_type().clone())).collect())?;
+    let rows = converter.convert_columns(&columns)?;
+    let nulls: Vec<_> = columns.iter().filter(|_| !nulls_equal).filter_map(|column| column.logical_nulls()).collect();
+    let is_null = |row: usize| nulls.iter().any(|nulls| nulls.is_null(row));
+    let hash =
+        |(row, key): (usize, arrow::row::Row<'_>)| (!is_null(row)).then(|| xxh3_128_with_seed(key.as_ref(), seed));
+    Ok(rows.iter().enumerate().map(hash).collect())
+}
+
+/// Brings values that are equal in SQL to the same form.
+fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
+    match (values.data_type(), sql_type) {
+        (DataType::Float32, _) => {
+            let one = |value: f32| if value.is_nan() { f32::NAN } else { value + 0.0 };
+            Arc::new(values.as_primitive::<Float32Type>().unary::<_, Float32Type>(one) as Float32Array)
+        }
+        (DataType::Float64, _) => {
+            let one = |value: f64| if value.is_nan() { f64::NAN } else { value + 0.0 };
+            Arc::new(values.as_primitive::<Float64Type>().unary::<_, Float64Type>(one) as Float64Array)
+        }
+        (DataType::Utf8, SqlType::Char(_)) => {
+            let texts = values.as_string::<i32>().iter();
+            Arc::new(texts.map(|text| text.map(|text| text.trim_end_matches(' '))).collect::<StringArray>())
+        }
+        (DataType::LargeBinary, _) => {
+            let keys = values.as_binary::<i64>().iter().map(|value| value.map(numeric::key));
+            Arc::new(keys.collect::<LargeBinaryArray>())
+        }
+        _ => Arc::clone(values),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::Int32Array;
+
+    use super::*;
+
+    fn hashes(columns: &[(ArrayRef, &SqlType)]) -> Vec<Option<u128>> {
+        key_hashes(columns, false, 7).unwrap()
+    }
+
+    #[test]
+    fn equal_values_have_one_hash_and_null_has_none() {
+        let numbers: ArrayRef = Arc::new(Float64Array::from(vec![0.0, -0.0, f64::NAN, -f64::NAN, 1.0]));
+        let found = hashes(&[(numbers, &SqlType::Float8)]);
+        assert!(found[0] == found[1] && found[2] == found[3] && found[0] != found[4]);
+        let texts: ArrayRef = Arc::new(StringArray::from(vec![Some("a"), Some("a  "), None]));
+        let found = hashes(&[(Arc::clone(&texts), &SqlType::Char(3))]);
+        assert!(found[0] == found[1] && found[2].is_none());
+        let found = hashes(&[(Arc::clone(&texts), &SqlType::Text)]);
+        assert_ne!(found[0], found[1]);
+        assert!(key_hashes(&[(texts, &SqlType::Text)], true, 7).unwrap()[2].is_some());
+    }
+
+    #[test]
+    fn keys_of_several_columns_do_not_run_together() {
+        let texts = |values: [&str; 2]| -> ArrayRef { Arc::new(StringArray::from(values.to_vec())) };
+        let found = hashes(&[(texts(["ab", "a"]), &SqlType::Text), (texts(["c", "bc"]), &SqlType::Text)]);
+        assert_ne!(found[0], found[1]);
+        let numbers: ArrayRef = Arc::new(Int32Array::from(vec![1, 1]));
+        let found = hashes(&[(Arc::clone(&numbers), &SqlType::Int4)]);
+        assert_eq!(found[0], found[1]);
+        assert_ne!(found, key_hashes(&[(numbers, &SqlType::Int4)], false, 8).unwrap());
+    }
+}

@@ -1,0 +1,210 @@
+//! The byte string of a numeric. It begins with a key, whose bytes are inverted for a negative number:
+//!
+//! ```text
+//! 0x80                                     zero
+//! | head | exponent | pairs ... | 0 |      other numbers: 0.`pairs` x 100^exponent, the first and last pair not 0
+//! ```
+//!
+//! A pair is two decimal digits, plus 1. The head encodes an exponent from -31 to 91. A smaller exponent follows the
+//! head 0x81 in two bytes, a greater one follows 0xfd in three. 0xfe is infinity, 0xff NaN. After the key comes the
+//! number of zeros that are shown behind the last digit, if there are any. It takes one byte, or 0xff and two bytes.
+
+use super::{Decimal, Natural, Numeric};
+
+const ZERO: u8 = 0x80;
+const TINY: u8 = 0x81;
+const HUGE: u8 = 0xfd;
+const INFINITY: u8 = 0xfe;
+const NAN: u8 = 0xff;
+/// Exponent of the first head after [`TINY`].
+const EXPONENT_MIN: i64 = -31;
+const EXPONENT_MAX: i64 = EXPONENT_MIN + (HUGE - TINY) as i64 - 2;
+/// Bias of smaller exponents. None of them is below -8192.
+const TINY_BIAS: i64 = 0x8000;
+/// Marks that two bytes with the number of zeros follow.
+const MANY_ZEROS: u8 = 0xff;
+/// Most pairs whose value fits a `u128`.
+const SMALL_PAIRS: usize = 19;
+
+/// Appends the byte string of a numeric.
+pub fn encode(value: &Numeric, out: &mut Vec<u8>) {
+    let decimal = match value {
+        Numeric::NegInfinity => return out.push(!INFINITY),
+        Numeric::Infinity => return out.push(INFINITY),
+        Numeric::NaN => return out.push(NAN),
+        Numeric::Finite(decimal) => decimal,
+    };
+    encode_digits(decimal.is_negative, decimal.digits.to_digits(), decimal.scale, out);
+}
+
+/// Appends the byte string of `digits` x 10^-`scale`. Digits are values from 0 to 9, the first one not 0; zero has
+/// none.
+pub fn encode_digits(is_negative: bool, mut digits: Vec<u8>, scale: u32, out: &mut Vec<u8>) {
+    if digits.is_empty() {
+        out.push(ZERO);
+        return encode_zeros(scale, out);
+    }
+    let whole = digits.len() as i64 - i64::from(scale);
+    let kept = digits.iter().rposition(|digit| *digit != 0).map_or(0, |last| last + 1);
+    digits.truncate(kept);
+    let shown = u32::try_from(kept as i64 - whole).unwrap_or(0);
+    let exponent = (whole + 1).div_euclid(2);
+    if 2 * exponent > whole {
+        digits.insert(0, 0);
+    }
+    let start = out.len();
+    encode_exponent(exponent, out);
+    out.extend(digits.chunks(2).map(|pair| pair[0] * 10 + pair.get(1).copied().unwrap_or(0) + 1));
+    out.push(0);
+    if is_negative {
+        out[start..].iter_mut().for_each(|byte| *byte = !*byte);
+    }
+    encode_zeros(scale - shown, out);
+}
+
+fn encode_exponent(exponent: i64, out: &mut Vec<u8>) {
+    if exponent < EXPONENT_MIN {
+        out.push(TINY);
+        out.extend(&((exponent + TINY_BIAS) as u16).to_be_bytes());
+    } else if exponent > EXPONENT_MAX {
+        out.push(HUGE);
+        out.extend(&(exponent as u32).to_be_bytes()[1..]);
+    } else {
+        out.push((exponent - EXPONENT_MIN) as u8 + TINY + 1);
+    }
+}
+
+fn encode_zeros(count: u32, out: &mut Vec<u8>) {
+    match u8::try_from(count) {
+        Ok(0) => {}
+        Ok(count) if count != MANY_ZEROS => out.push(count),
+        _ => {
+            out.push(MANY_ZEROS);
+            out.extend(&(count as u16).to_be_bytes());
+        }
+    }
+}
+
+/// The parts of a byte string.
+struct View<'a> {
+    /// XORed with every byte of the key.
+    mask: u8,
+    kind: Kind,
+    exponent: i64,
+    pairs: &'a [u8],
+    key_length: usize,
+    zeros: u32,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Kind {
+    Finite,
+    Infinity,
+    NaN,
+}
+
+impl<'a> View<'a> {
+    /// Splits a byte string; `None` if it is not one of a numeric.
+    fn of(bytes: &'a [u8]) -> Option<Self> {
+        let (&first, rest) = bytes.split_first()?;
+        let mask = if first < ZERO { 0xff } else { 0 };
+        let special = |kind| Some(Self { mask, kind, exponent: 0, pairs: &[], key_length: 1, zeros: 0 });
+        let unmasked = |place: usize| rest.get(place).map(|byte| i64::from(*byte ^ mask));
+        let (exponent, length) = match first ^ mask {
+            ZERO => (0, 0),
+            NAN => return special(Kind::NaN),
+            INFINITY => return special(Kind::Infinity),
+            TINY => ((unmasked(0)? << 8 | unmasked(1)?) - TINY_BIAS, 2),
+            HUGE => (unmasked(0)? << 16 | unmasked(1)? << 8 | unmasked(2)?, 3),
+            head => (i64::from(head - TINY - 1) + EXPONENT_MIN, 0),
+        };
+        let (pairs, end) = match first ^ mask {
+            ZERO => (&[][..], 1),
+            _ => {
+                let pairs = &rest[length..];
+                let count = pairs.iter().position(|byte| *byte == mask)?;
+                (&pairs[..count], length + count + 2)
+            }
+        };
+        let zeros = match *bytes.get(end..)? {
+            [] => 0,
+            [MANY_ZEROS, high, low] => u32::from(u16::from_be_bytes([high, low])),
+            [count] => count.into(),
+            _ => return None,
+        };
+        Some(Self { mask, kind: Kind::Finite, exponent, pairs, key_length: end, zeros })
+    }
+
+    fn pairs(&self) -> impl Iterator<Item = u8> {
+        // An invalid byte string may have any pair here. It must not cause a panic.
+        self.pairs.iter().map(|byte| (*byte ^ self.mask).wrapping_sub(1) % 100)
+    }
+
+    /// Digits behind the point.
+    fn scale(&self) -> u32 {
+        let last_is_zero = self.pairs().last().is_some_and(|pair| pair % 10 == 0);
+        let behind = 2 * (self.pairs.len() as i64 - self.exponent) - i64::from(last_is_zero);
+        u32::try_from(behind).unwrap_or(0) + self.zeros
+    }
+}
+
+/// The key: the part that sorts and compares as the number does.
+#[must_use]
+pub fn key(bytes: &[u8]) -> &[u8] {
+    View::of(bytes).map_or(bytes, |view| &bytes[..view.key_length])
+}
+
+/// Decodes a byte string; `None` if it is not one of a numeric.
+#[must_use]
+pub fn decode(bytes: &[u8]) -> Option<Numeric> {
+    let view = View::of(bytes)?;
+    match (view.kind, view.mask) {
+        (Kind::NaN, _) => return Some(Numeric::NaN),
+        (Kind::Infinity, 0) => return Some(Numeric::Infinity),
+        (Kind::Infinity, _) => return Some(Numeric::NegInfinity),
+        (Kind::Finite, _) => {}
+    }
+    let digits = if view.pairs.len() <= SMALL_PAIRS {
+        Natural::from(view.pairs().fold(0_u128, |value, pair| value * 100 + u128::from(pair)))
+    } else {
+        Natural::of_digits(&view.pairs().flat_map(|pair| [pair / 10, pair % 10]).collect::<Vec<_>>())
+    };
+    // The last pair may end with a zero that is not shown.
+    let (scale, held) = (view.scale(), 2 * (view.pairs.len() as i64 - view.exponent));
+    let digits = match i64::from(scale) - held {
+        -1 => digits.divided_by(&Natural::from(10)).0,
+        shift => digits.times_power(u32::try_from(shift).ok()?),
+    };
+    Some(Numeric::Finite(Decimal::new(view.mask != 0, digits, scale)))
+}
+
+/// Appends the number as SQL shows it. Appends nothing for an invalid byte string.
+pub fn write_text(bytes: &[u8], out: &mut Vec<u8>) {
+    let Some(view) = View::of(bytes) else { return };
+    if view.kind == Kind::NaN {
+        return out.extend(b"NaN");
+    }
+    if view.mask != 0 {
+        out.push(b'-');
+    }
+    if view.kind == Kind::Infinity {
+        return out.extend(b"Infinity");
+    }
+    let mut digits = view.pairs().flat_map(|pair| [pair / 10 + b'0', pair % 10 + b'0']);
+    let start = out.len();
+    for _ in 0..2 * view.exponent.max(0) {
+        match digits.next().unwrap_or(b'0') {
+            b'0' if out.len() == start => {}
+            digit => out.push(digit),
+        }
+    }
+    if out.len() == start {
+        out.push(b'0');
+    }
+    let scale = view.scale() as usize;
+    if scale > 0 {
+        out.push(b'.');
+        let leading = std::iter::repeat_n(b'0', 2 * view.exponent.min(0).unsigned_abs() as usize);
+        out.extend(leading.chain(digits).chain(std::iter::repeat(b'0')).take(scale));
+    }
+}

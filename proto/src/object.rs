@@ -1,0 +1,102 @@
+//! Objects of SQL schemas other than tables: sequences, views, and the schemas themselves.
+
+use crate::ids::{ColumnId, TableId};
+use crate::types::SqlType;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Object {
+    /// OID, assigned by the catalog.
+    pub oid: u32,
+    /// SQL schema of the object. A schema has its own name here.
+    pub namespace: String,
+    pub name: String,
+    pub kind: ObjectKind,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ObjectKind {
+    Sequence(Sequence),
+    View(View),
+    Schema,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Sequence {
+    /// Next value to give out; `None` when there is none left.
+    pub next: Option<i64>,
+    pub start: i64,
+    pub increment: i64,
+    pub min: i64,
+    pub max: i64,
+    pub cycles: bool,
+    /// The column that owns the sequence. The sequence is dropped with it.
+    pub owner: Option<(TableId, ColumnId)>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct View {
+    /// SQL text of the view's query.
+    pub query: String,
+    /// Names of the view's columns.
+    pub columns: Vec<String>,
+    /// Their types, in the same order.
+    pub types: Vec<SqlType>,
+}
+
+/// Consecutive values of a sequence: `count` values from `first`, in steps of `increment`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SequenceRange {
+    pub first: i64,
+    pub count: u64,
+    pub increment: i64,
+}
+
+impl Default for Sequence {
+    fn default() -> Self {
+        Self { next: Some(1), start: 1, increment: 1, min: 1, max: i64::MAX, cycles: false, owner: None }
+    }
+}
+
+impl Sequence {
+    /// Gives out up to `count` values; `None` if there are none left.
+    #[must_use]
+    pub fn take(&mut self, count: u64) -> Option<SequenceRange> {
+        let first = match self.next {
+            Some(next) => next,
+            None if self.cycles => {
+                if self.increment > 0 {
+                    self.min
+                } else {
+                    self.max
+                }
+            }
+            None => return None,
+        };
+        let end = if self.increment > 0 { self.max } else { self.min };
+        let step = i128::from(self.increment);
+        let left = (i128::from(end) - i128::from(first)) / step + 1;
+        let count = i128::from(count.max(1)).min(left);
+        let next = i128::from(first) + step * count;
+        self.next = i64::try_from(next).ok().filter(|next| (self.min..=self.max).contains(next));
+        Some(SequenceRange { first, count: count as u64, increment: self.increment })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_given_once_up_to_the_end() {
+        let mut sequence = Sequence { max: 5, ..Sequence::default() };
+        let range = |first, count| Some(SequenceRange { first, count, increment: 1 });
+        assert_eq!((sequence.take(3), sequence.take(9), sequence.take(1)), (range(1, 3), range(4, 2), None));
+        sequence.cycles = true;
+        assert_eq!(sequence.take(1), range(1, 1));
+        let mut last = Sequence { next: Some(i64::MAX), ..Sequence::default() };
+        assert_eq!((last.take(7), last.take(1)), (range(i64::MAX, 1), None));
+        let mut down = Sequence { next: Some(0), increment: -2, min: -3, max: 0, ..Sequence::default() };
+        assert_eq!(down.take(9), Some(SequenceRange { first: 0, count: 2, increment: -2 }));
+        assert_eq!(down.take(1), None);
+    }
+}

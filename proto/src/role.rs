@@ -1,0 +1,310 @@
+//! Roles, and what each of them may do with relations, schemas and the database.
+
+use crate::ids::RoleId;
+use crate::time::TimeUs;
+
+/// The role that a cluster begins with, by PostgreSQL's OID for it. It is a superuser and owns everything that has no
+/// other owner.
+pub const BOOTSTRAP: RoleId = RoleId(10);
+pub const BOOTSTRAP_NAME: &str = "meridian";
+/// Everybody, as the receiver of a grant.
+pub const EVERYBODY: RoleId = RoleId(0);
+/// OID of the only database.
+pub const DATABASE_OID: u32 = 5;
+/// OID of the schema `public`.
+pub const PUBLIC_SCHEMA_OID: u32 = 2200;
+
+/// PostgreSQL's roles that only serve as groups, with their OIDs.
+pub const PREDEFINED: [(RoleId, &str); 4] = [
+    (READ_ALL_DATA, "pg_read_all_data"),
+    (WRITE_ALL_DATA, "pg_write_all_data"),
+    (RoleId(3373), "pg_monitor"),
+    (SIGNAL_BACKEND, "pg_signal_backend"),
+];
+pub const READ_ALL_DATA: RoleId = RoleId(6181);
+pub const WRITE_ALL_DATA: RoleId = RoleId(6182);
+pub const SIGNAL_BACKEND: RoleId = RoleId(4200);
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Role {
+    pub id: RoleId,
+    pub name: String,
+    /// Raised by each change, so that no change overwrites another one.
+    pub revision: u32,
+    pub is_superuser: bool,
+    /// Whether the role has the privileges of its groups without SET ROLE.
+    pub inherits: bool,
+    pub creates_roles: bool,
+    pub creates_databases: bool,
+    pub can_login: bool,
+    /// `None`: no limit.
+    pub connections_max: Option<u32>,
+    /// SCRAM verifier in the form of PostgreSQL's `rolpassword`; `None`: no password.
+    pub verifier: Option<String>,
+    /// End of the password's validity.
+    pub valid_until: Option<TimeUs>,
+    pub member_of: Vec<Membership>,
+    /// Parameters that the role's sessions begin with.
+    pub settings: Vec<(String, String)>,
+    /// Grants on objects that the role will create.
+    pub defaults: Vec<DefaultGrant>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Membership {
+    pub role: RoleId,
+    /// Whether the member may make others members.
+    pub is_admin: bool,
+}
+
+/// ALTER DEFAULT PRIVILEGES.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DefaultGrant {
+    /// `None`: in every schema.
+    pub namespace: Option<String>,
+    pub class: ObjectClass,
+    pub grant: Grant,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ObjectClass {
+    /// Tables and views.
+    Relation,
+    Sequence,
+    Schema,
+    Database,
+}
+
+/// Owner and grants of one object. An object without an entry has the bootstrap role as its owner and the grants of its
+/// class.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Access {
+    /// OID of the relation, schema or database.
+    pub object: u32,
+    pub owner: RoleId,
+    /// One grant for each grantee.
+    pub grants: Vec<Grant>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    pub grantee: RoleId,
+    pub privileges: Privileges,
+    /// The privileges that the grantee may grant to others.
+    pub grantable: Privileges,
+}
+
+/// An object by its name, which a transaction knows before the catalog has given it an OID.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ObjectName {
+    Relation { namespace: String, name: String },
+    Schema(String),
+    Database,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AccessChange {
+    Own(RoleId),
+    Grant(Grant),
+    /// Takes away the grant's privileges. With `options_only` the grantee keeps them, but may no longer grant them.
+    Revoke {
+        grant: Grant,
+        options_only: bool,
+    },
+}
+
+/// A set of privileges, by the bits of PostgreSQL's `AclMode`.
+#[derive(Clone, Copy, Default, PartialEq, Eq, Hash)]
+pub struct Privileges(pub u16);
+
+/// Bit, letter and name of each privilege, in the order in which PostgreSQL writes them.
+const KNOWN: [(Privileges, char, &str); 12] = [
+    (Privileges::INSERT, 'a', "INSERT"),
+    (Privileges::SELECT, 'r', "SELECT"),
+    (Privileges::UPDATE, 'w', "UPDATE"),
+    (Privileges::DELETE, 'd', "DELETE"),
+    (Privileges::TRUNCATE, 'D', "TRUNCATE"),
+    (Privileges::REFERENCES, 'x', "REFERENCES"),
+    (Privileges::TRIGGER, 't', "TRIGGER"),
+    (Privileges::EXECUTE, 'X', "EXECUTE"),
+    (Privileges::USAGE, 'U', "USAGE"),
+    (Privileges::CREATE, 'C', "CREATE"),
+    (Privileges::TEMPORARY, 'T', "TEMPORARY"),
+    (Privileges::CONNECT, 'c', "CONNECT"),
+];
+
+impl Privileges {
+    pub const NONE: Self = Self(0);
+    pub const INSERT: Self = Self(1);
+    pub const SELECT: Self = Self(1 << 1);
+    pub const UPDATE: Self = Self(1 << 2);
+    pub const DELETE: Self = Self(1 << 3);
+    pub const TRUNCATE: Self = Self(1 << 4);
+    pub const REFERENCES: Self = Self(1 << 5);
+    pub const TRIGGER: Self = Self(1 << 6);
+    pub const EXECUTE: Self = Self(1 << 7);
+    pub const USAGE: Self = Self(1 << 8);
+    pub const CREATE: Self = Self(1 << 9);
+    pub const TEMPORARY: Self = Self(1 << 10);
+    pub const CONNECT: Self = Self(1 << 11);
+
+    #[must_use]
+    pub const fn with(self, other: Self) -> Self {
+        Self(self.0 | other.0)
+    }
+
+    #[must_use]
+    pub const fn without(self, other: Self) -> Self {
+        Self(self.0 & !other.0)
+    }
+
+    #[must_use]
+    pub const fn has(self, other: Self) -> bool {
+        self.0 & other.0 == other.0
+    }
+
+    #[must_use]
+    pub const fn is_empty(self) -> bool {
+        self.0 == 0
+    }
+
+    /// The privilege of that name, in capital letters.
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        let name = if name == "TEMP" { "TEMPORARY" } else { name };
+        KNOWN.iter().find(|(_, _, known)| *known == name).map(|(privilege, _, _)| *privilege)
+    }
+
+    /// Names of its members.
+    pub fn names(self) -> impl Iterator<Item = &'static str> {
+        KNOWN.iter().filter(move |(privilege, _, _)| self.has(*privilege)).map(|(_, _, name)| *name)
+    }
+
+    /// PostgreSQL's letters, each with `*` if it can be granted to others.
+    #[must_use]
+    pub fn letters(self, grantable: Self) -> String {
+        let held = KNOWN.iter().filter(|(privilege, _, _)| self.has(*privilege));
+        held.fold(String::new(), |mut text, (privilege, letter, _)| {
+            text.push(*letter);
+            text.extend(grantable.has(*privilege).then_some('*'));
+            text
+        })
+    }
+}
+
+impl std::fmt::Debug for Privileges {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_set().entries(self.names()).finish()
+    }
+}
+
+impl ObjectClass {
+    /// Every privilege that exists for the class, which its owner has.
+    #[must_use]
+    pub const fn all(self) -> Privileges {
+        match self {
+            Self::Relation => Privileges(0b111_1111),
+            Self::Sequence => Privileges::SELECT.with(Privileges::UPDATE).with(Privileges::USAGE),
+            Self::Schema => Privileges::USAGE.with(Privileges::CREATE),
+            Self::Database => Privileges::CREATE.with(Privileges::TEMPORARY).with(Privileges::CONNECT),
+        }
+    }
+}
+
+impl Role {
+    /// The role that a cluster begins with, before anybody changes it.
+    #[must_use]
+    pub fn bootstrap() -> Self {
+        Self {
+            id: BOOTSTRAP,
+            name: BOOTSTRAP_NAME.to_owned(),
+            is_superuser: true,
+            inherits: true,
+            creates_roles: true,
+            creates_databases: true,
+            can_login: true,
+            ..Self::default()
+        }
+    }
+}
+
+impl Access {
+    /// Owner and grants of an object that nobody changed.
+    #[must_use]
+    pub fn initial(object: u32) -> Self {
+        let everybody = match object {
+            PUBLIC_SCHEMA_OID => Privileges::USAGE,
+            DATABASE_OID => Privileges::CONNECT.with(Privileges::TEMPORARY),
+            _ => Privileges::NONE,
+        };
+        let grant = Grant { grantee: EVERYBODY, privileges: everybody, grantable: Privileges::NONE };
+        Self { object, owner: BOOTSTRAP, grants: if everybody.is_empty() { vec![] } else { vec![grant] } }
+    }
+
+    pub fn change(&mut self, change: AccessChange) {
+        match change {
+            AccessChange::Own(owner) => {
+                self.grants.retain(|grant| grant.grantee != owner);
+                self.owner = owner;
+            }
+            // An owner has everything already.
+            AccessChange::Grant(grant) if grant.grantee == self.owner => {}
+            AccessChange::Grant(grant) => match self.grants.iter_mut().find(|known| known.grantee == grant.grantee) {
+                Some(known) => {
+                    known.privileges = known.privileges.with(grant.privileges);
+                    known.grantable = known.grantable.with(grant.grantable);
+                }
+                None => self.grants.push(grant),
+            },
+            AccessChange::Revoke { grant, options_only } => {
+                for known in self.grants.iter_mut().filter(|known| known.grantee == grant.grantee) {
+                    known.grantable = known.grantable.without(grant.privileges);
+                    if !options_only {
+                        known.privileges = known.privileges.without(grant.privileges);
+                    }
+                }
+                self.grants.retain(|grant| !grant.privileges.is_empty());
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn grant(grantee: u32, privileges: Privileges) -> Grant {
+        Grant { grantee: RoleId(grantee), privileges, grantable: Privileges::NONE }
+    }
+
+    #[test]
+    fn grants_add_up_and_are_taken_back() {
+        let mut access = Access::initial(20_000);
+        access.change(AccessChange::Grant(grant(7, Privileges::SELECT)));
+        access.change(AccessChange::Grant(grant(7, Privileges::INSERT)));
+        assert_eq!(access.grants, [grant(7, Privileges::SELECT.with(Privileges::INSERT))]);
+        access.change(AccessChange::Revoke { grant: grant(7, Privileges::INSERT), options_only: false });
+        access.change(AccessChange::Revoke { grant: grant(8, Privileges::INSERT), options_only: false });
+        assert_eq!(access.grants, [grant(7, Privileges::SELECT)]);
+        access.change(AccessChange::Own(RoleId(7)));
+        assert_eq!((access.owner, access.grants.len()), (RoleId(7), 0));
+    }
+
+    #[test]
+    fn the_right_to_grant_goes_alone_or_with_the_privilege() {
+        let mut access = Access::initial(20_000);
+        let all = Grant { grantable: Privileges::SELECT, ..grant(7, Privileges::SELECT) };
+        access.change(AccessChange::Grant(all));
+        assert_eq!(access.grants[0].privileges.letters(access.grants[0].grantable), "r*");
+        access.change(AccessChange::Revoke { grant: grant(7, Privileges::SELECT), options_only: true });
+        assert_eq!(access.grants, [grant(7, Privileges::SELECT)]);
+    }
+
+    #[test]
+    fn privileges_have_postgresqls_letters() {
+        let all = ObjectClass::Relation.all();
+        assert_eq!(all.letters(Privileges::NONE), "arwdDxt");
+        assert_eq!(Privileges::named("TEMP"), Some(Privileges::TEMPORARY));
+        assert_eq!(Privileges::named("FLY"), None);
+    }
+}

@@ -1,0 +1,159 @@
+//! Identifies rows by their values. A change names a row by a 128-bit hash of all its columns. Positions would not do:
+//! they differ between copies, and change when files are rewritten.
+//!
+//! The hash of a row is the sum of its columns' hashes (XXH3-128, seeded with the column's id). NULL adds nothing, so a
+//! row keeps its hash when a column is added.
+
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, make_array};
+use arrow::compute::cast;
+use arrow::datatypes::{DataType, Int64Type};
+use arrow::error::ArrowError;
+use xxhash_rust::xxh3::xxh3_128_with_seed;
+
+use crate::ids::ColumnId;
+
+/// Hash of a NULL within a list.
+const NULL_ELEMENT: u128 = 0x9e37_79b9_7f4a_7c15_f39c_c060_5ced_c834;
+
+/// The type cannot be hashed. No column has it.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("rows with values of type {0} have no hash")]
+pub struct NoHash(DataType);
+
+/// The hash of each row. `columns` are all columns of the table, in any order.
+pub fn row_hashes<'a>(
+    columns: impl IntoIterator<Item = (ColumnId, &'a ArrayRef)>,
+    rows: usize,
+) -> Result<Vec<u128>, NoHash> {
+    let mut hashes = vec![0_u128; rows];
+    for (id, column) in columns {
+        let nulls = column.logical_nulls();
+        let mut add = |row: usize, hash: u128| {
+            if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
+                hashes[row] = hashes[row].wrapping_add(hash);
+            }
+        };
+        each_value(column, u64::from(id.0), &mut add)?;
+    }
+    Ok(hashes)
+}
+
+/// Calls `add` with the hash of each value. Slots of NULLs are included; the caller skips them.
+fn each_value(array: &ArrayRef, seed: u64, add: &mut dyn FnMut(usize, u128)) -> Result<(), NoHash> {
+    let hash = |bytes: &[u8]| xxh3_128_with_seed(bytes, seed);
+    match array.data_type() {
+        DataType::Boolean => {
+            let values = array.as_boolean().values();
+            (0..array.len()).for_each(|row| add(row, hash(&[u8::from(values.value(row))])));
+        }
+        DataType::Utf8 => {
+            let texts = array.as_string::<i32>();
+            (0..array.len()).for_each(|row| add(row, hash(texts.value(row).as_bytes())));
+        }
+        DataType::Binary => {
+            let bytes = array.as_binary::<i32>();
+            (0..array.len()).for_each(|row| add(row, hash(bytes.value(row))));
+        }
+        DataType::LargeBinary => {
+            let bytes = array.as_binary::<i64>();
+            (0..array.len()).for_each(|row| add(row, hash(bytes.value(row))));
+        }
+        DataType::FixedSizeBinary(_) => {
+            let bytes = array.as_fixed_size_binary();
+            (0..array.len()).for_each(|row| add(row, hash(bytes.value(row))));
+        }
+        DataType::List(_) => {
+            let lists = array.as_list::<i32>();
+            let elements = element_hashes(lists.values())?;
+            for row in 0..array.len() {
+                let (start, end) = (lists.value_offsets()[row] as usize, lists.value_offsets()[row + 1] as usize);
+                let bytes: Vec<u8> = elements[start..end].iter().flat_map(|element| element.to_le_bytes()).collect();
+                add(row, hash(&bytes));
+            }
+        }
+        fixed => {
+            let width = fixed.primitive_width().ok_or_else(|| NoHash(fixed.clone()))?;
+            let data = array.to_data();
+            let bytes = &data.buffers()[0].as_slice()[data.offset() * width..];
+            bytes.chunks_exact(width).take(array.len()).enumerate().for_each(|(row, value)| add(row, hash(value)));
+        }
+    }
+    Ok(())
+}
+
+fn element_hashes(elements: &ArrayRef) -> Result<Vec<u128>, NoHash> {
+    let mut hashes = vec![NULL_ELEMENT; elements.len()];
+    let nulls = elements.logical_nulls();
+    each_value(&make_array(elements.to_data()), 0, &mut |row, hash| {
+        if nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row)) {
+            hashes[row] = hash;
+        }
+    })?;
+    Ok(hashes)
+}
+
+/// The values of a time column as 64-bit numbers in its own unit, in which ranges of time are given.
+pub fn numbers_of_times(column: &ArrayRef) -> Result<Int64Array, ArrowError> {
+    let numbers = match column.data_type() {
+        DataType::Int64 | DataType::Timestamp(..) => cast(column, &DataType::Int64)?,
+        _ => cast(&cast(column, &DataType::Int32)?, &DataType::Int64)?,
+    };
+    Ok(numbers.as_primitive::<Int64Type>().clone())
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use arrow::array::{
+        BooleanArray, Decimal128Array, Float64Array, Int32Array, LargeBinaryArray, ListArray, StringArray,
+        TimestampMicrosecondArray,
+    };
+    use arrow::datatypes::Int32Type;
+
+    use super::*;
+
+    fn columns() -> Vec<ArrayRef> {
+        let lists = [Some(vec![Some(1), None]), None, Some(vec![]), Some(vec![None, Some(1)])];
+        vec![
+            Arc::new(TimestampMicrosecondArray::from(vec![1, 2, 1, 1])),
+            Arc::new(StringArray::from(vec![Some("a"), None, Some(""), Some("a")])),
+            Arc::new(Float64Array::from(vec![Some(1.5), Some(-0.0), None, Some(1.5)])),
+            Arc::new(BooleanArray::from(vec![Some(true), Some(false), None, Some(true)])),
+            Arc::new(Decimal128Array::from(vec![Some(5), None, Some(-5), Some(5)])),
+            Arc::new(LargeBinaryArray::from(vec![Some(&b"a"[..]), None, Some(b""), Some(b"a")])),
+            Arc::new(ListArray::from_iter_primitive::<Int32Type, _, _>(lists)),
+        ]
+    }
+
+    fn hashes(columns: &[ArrayRef]) -> Vec<u128> {
+        let named = columns.iter().enumerate().map(|(index, column)| (ColumnId(index as u16 + 1), column));
+        row_hashes(named, columns[0].len()).unwrap()
+    }
+
+    #[test]
+    fn rows_have_one_hash_wherever_they_stand_and_different_rows_different_ones() {
+        let all = hashes(&columns());
+        let unique: std::collections::BTreeSet<_> = all.iter().collect();
+        assert_eq!(unique.len(), 4, "the first and the last differ in the order of a list");
+        for (row, hash) in all.iter().enumerate() {
+            let one: Vec<ArrayRef> = columns().iter().map(|column| column.slice(row, 1)).collect();
+            assert_eq!(hashes(&one), [*hash], "a slice");
+        }
+    }
+
+    #[test]
+    fn a_column_that_is_added_changes_no_hash() {
+        let with_nulls = [columns(), vec![Arc::new(Int32Array::from(vec![None; 4]))]].concat();
+        assert_eq!(hashes(&with_nulls), hashes(&columns()));
+    }
+
+    #[test]
+    fn equal_values_of_different_columns_do_not_cancel() {
+        let pair = |a: i64, b: i64| -> Vec<ArrayRef> {
+            vec![Arc::new(Int64Array::from(vec![a])), Arc::new(Int64Array::from(vec![b]))]
+        };
+        assert_ne!(hashes(&pair(1, 2)), hashes(&pair(2, 1)));
+        assert_ne!(hashes(&pair(0, 0)), [0]);
+    }
+}
