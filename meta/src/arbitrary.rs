@@ -1,11 +1,11 @@
-//! Bytes from anywhere as what members keep and send: what fuzzing (`fuzz/`) and the replay of its corpus call. Nothing may
-//! come of them but values, refusals or errors.
+//! Entry points for fuzzing (`fuzz/`) and for the replay of its corpus. They read arbitrary bytes as the data that
+//! members store and send. The only possible results are values, refusals and errors.
 
 use crate::catalog::{Catalog, Proposal};
 use crate::log::{CatalogImage, decode_entry, encode_entry};
 
-/// Byte 0 says as what the rest is read: an entry of the log, an image of its file, a catalog in it, or proposals, each
-/// behind its length (2 bytes, little endian), which are applied one after the other.
+/// Byte 0 selects how the rest is read: as a log entry, as an image file, as a catalog in an image, or as proposals.
+/// Each proposal follows its length (2 bytes, little endian), and all are applied in order.
 pub fn meta_arbitrary(bytes: &[u8]) {
     let Some((kind, rest)) = bytes.split_first() else { return };
     match kind {

@@ -1,14 +1,20 @@
-//! The catalog: what exists in the cluster and where it lies. Every member applies the same commands in the same order
-//! and so has the same catalog: applying is synchronous, total and pure. A refused command is an ordinary answer.
+//! The catalog: the objects of the cluster and the places of their data. Every member applies the same commands in the
+//! same order, and so has the same catalog. Applying is therefore synchronous, total and pure. A refused command is an
+//! ordinary answer.
 
 mod chunks;
 mod compression;
+mod constraints;
+mod dimensions;
 mod groups;
 mod history;
 mod hypertables;
 pub mod image;
+mod jobs;
 mod nodes;
+mod objects;
 mod proposals;
+mod roles;
 mod settings;
 mod tables;
 #[cfg(test)]
@@ -20,40 +26,52 @@ use std::sync::Arc;
 
 pub use history::History;
 use meridian_proto::catalog::{
-    CatalogDelta, Cell, Chunk, Node, NodeRole, Noun, NounKey, PlacementGroup, Setting, Table,
+    CatalogDelta, Cell, Chunk, ChunkState, Node, NodeRole, Noun, NounKey, PlacementGroup, Setting, Table,
 };
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::{CatalogVersion, ChunkId, GroupId, NodeId, Refusal, StartMark, TableId, Ts};
+use meridian_proto::job::{FIRST_JOB, Job};
+use meridian_proto::object::Object;
+use meridian_proto::role::{Access, Role};
+use meridian_proto::{CatalogVersion, ChunkId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts};
 use proposals::Proposals;
 pub use proposals::{Answer, Proposal};
 pub use settings::REPLICATION_FACTOR_DEFAULT;
 
-/// What a command came to.
+/// The result of a command.
 pub type Outcome = Result<Reply, Refusal>;
 
-/// The catalog's state. Nouns are shared between clones, so that a clone costs pointers.
+/// The catalog's state. Clones share its objects, so a clone copies only pointers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     version: CatalogVersion,
     counters: Counters,
     tables: BTreeMap<TableId, Arc<Table>>,
-    /// By SQL schema and name.
+    /// Tables by SQL schema and name.
     names: BTreeMap<(String, String), TableId>,
     groups: BTreeMap<GroupId, Arc<PlacementGroup>>,
     chunks: BTreeMap<ChunkId, Arc<Chunk>>,
     cells: BTreeMap<Cell, ChunkId>,
+    /// Dropped chunks. Other nodes may still ask for their decisions (R14).
+    dropping: BTreeMap<ChunkId, Arc<Chunk>>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
-    /// Of the last start of each node that says one.
+    /// Mark of each node's last start, if the start had one.
     marks: BTreeMap<NodeId, StartMark>,
     settings: BTreeMap<String, String>,
-    /// Timestamps up to this one may have been handed out.
+    /// Sequences, views and schemas, by oid.
+    objects: BTreeMap<u32, Arc<Object>>,
+    /// Without the bootstrap role as long as nobody has changed it, and without PostgreSQL's predefined ones.
+    roles: BTreeMap<RoleId, Arc<Role>>,
+    /// Owners and grants by the object's oid; absent while they are the initial ones.
+    access: BTreeMap<u32, Arc<Access>>,
+    jobs: BTreeMap<JobId, Arc<Job>>,
+    /// Upper end of the timestamps that may have been given out.
     oracle_upto: Ts,
     proposals: Proposals,
-    /// Keys of nouns that came, went or changed since the last [`Catalog::take_changed`].
+    /// Keys of objects that were created, changed or removed since the last [`Catalog::take_changed`].
     changed: BTreeSet<NounKey>,
 }
 
-/// The last id given of each kind: none is given twice.
+/// The last id given out, for each kind of object. No id is given twice.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Counters {
     oid: u32,
@@ -62,19 +80,28 @@ struct Counters {
     chunk: u64,
     node: u64,
     producer: u64,
+    job: u32,
 }
 
 impl Default for Counters {
     fn default() -> Self {
-        Self { oid: meridian_proto::FIRST_OID - 1, hypertable: 0, group: 0, chunk: 0, node: 0, producer: 0 }
+        Self {
+            oid: meridian_proto::FIRST_OID - 1,
+            hypertable: 0,
+            group: 0,
+            chunk: 0,
+            node: 0,
+            producer: 0,
+            job: FIRST_JOB - 1,
+        }
     }
 }
 
 impl Catalog {
-    /// Applies a command that stands at `index` of the log. A refused one leaves everything as it was.
+    /// Applies the command of the log entry at `index`. A refused command changes nothing.
     ///
     /// # Panics
-    /// When `index` is not above that of the last change: entries are applied in order, once.
+    /// When `index` is not above the last change: entries are applied in order, each once.
     pub fn apply(&mut self, index: u64, command: Command) -> Outcome {
         let version = CatalogVersion(index);
         assert!(version > self.version, "entry {index} is applied after version {}", self.version);
@@ -83,7 +110,7 @@ impl Catalog {
             Command::Batch(commands) => self.apply_batch(version, commands),
             command => self.apply_one(version, command),
         };
-        // A batch that was undone, and a command without effect, make no version.
+        // A batch that was rolled back and a command without effect do not change the version.
         if !self.changed.is_empty() {
             self.version = version;
         }
@@ -92,10 +119,27 @@ impl Catalog {
         outcome
     }
 
-    /// All or nothing (promise 4).
+    /// Applies all commands of a batch or none (promise 4).
     fn apply_batch(&mut self, version: CatalogVersion, commands: Vec<Command>) -> Outcome {
         let before = self.clone();
-        let replies: Result<Vec<_>, _> = commands.into_iter().map(|command| self.apply_one(version, command)).collect();
+        let mut created = Vec::new();
+        let apply = |mut command: Command| {
+            constraints::name_created(&mut command, &created);
+            if let Command::CreateObject { object, .. } = &mut command {
+                objects::name_created_owner(object, &created);
+            }
+            if let Command::CreateJob(job) = &mut command {
+                jobs::name_created_table(job, &created);
+            }
+            let name = match &command {
+                Command::CreateTable(create) => Some((create.namespace.clone(), create.name.clone())),
+                _ => None,
+            };
+            let reply = self.apply_one(version, command)?;
+            created.extend(name.and_then(|(namespace, name)| self.table_id(&namespace, &name)));
+            Ok(reply)
+        };
+        let replies: Result<Vec<_>, _> = commands.into_iter().map(apply).collect();
         match replies {
             Ok(replies) => Ok(Reply::Batch(replies)),
             Err(refusal) => {
@@ -109,8 +153,10 @@ impl Catalog {
         match command {
             Command::CreateTable(create) => self.create_table(version, create),
             Command::DropTable { namespace, name, if_exists } => self.drop_table(&namespace, &name, if_exists),
+            Command::AlterTable { table, from } => self.alter_table(*table, from),
             Command::CreateHypertable(create) => self.create_hypertable(create),
             Command::SetCompression(set) => self.set_compression(&set),
+            Command::ChangeDimensions(change) => self.change_dimensions(change),
             Command::AllocateChunks { cells, takes_turns } => self.allocate_chunks(&cells, takes_turns),
             Command::JoinNode(join) => self.join_node(join),
             Command::StartNode { start, address, sql_address, shards } => {
@@ -120,11 +166,31 @@ impl Catalog {
             Command::RemoveNode { node } => self.remove_node(node),
             Command::SetSetting { name, value } => self.set_setting(name, value),
             Command::ReopenChunk { chunk, epoch } => self.reopen_chunk(chunk, epoch),
+            Command::DropChunks { table, chunks } => self.drop_chunks(table, &chunks),
+            Command::ForgetChunks { chunks } => self.forget_chunks(&chunks),
+            Command::CreateObject { object, replaces, if_not_exists } => {
+                self.create_object(object, replaces, if_not_exists)
+            }
+            Command::AlterObject(object) => self.alter_object(object),
+            Command::DropObject { oid } => self.drop_object(oid),
+            Command::AdvanceSequence { oid, count } => self.advance_sequence(oid, count),
+            Command::CreateRole(role) => self.create_role(*role),
+            Command::AlterRole(role) => self.alter_role(*role),
+            Command::DropRole { role } => self.drop_role(role),
+            Command::ChangeAccess { object, change } => self.change_access(&object, change),
             Command::AllocateProducer => {
                 self.counters.producer += 1;
                 Ok(Reply::Producer(self.counters.producer.into()))
             }
             Command::ExtendOracle { upto } => self.extend_oracle(upto),
+            Command::AllocateJob => self.allocate_job(),
+            Command::CreateJob(job) => self.create_job(*job),
+            Command::AlterJob(alter) => self.alter_job(*alter),
+            Command::DropJob { id } => self.drop_job(id),
+            Command::StartJob { id, run, node, at } => self.start_job(id, run, node, at),
+            Command::FinishJob { id, run, at, next_start, failure } => {
+                self.finish_job(id, run, at, next_start, failure)
+            }
             Command::Batch(_) => Err(Refusal::Protocol("a batch within a batch".to_owned())),
         }
     }
@@ -142,7 +208,7 @@ impl Catalog {
         self.version
     }
 
-    /// Timestamps up to this one may have been handed out.
+    /// Upper end of the timestamps that may have been given out.
     #[must_use]
     pub fn oracle_upto(&self) -> Ts {
         self.oracle_upto
@@ -153,7 +219,7 @@ impl Catalog {
         self.nodes.get(&id)
     }
 
-    /// By id.
+    /// All nodes, by id.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
@@ -162,7 +228,7 @@ impl Catalog {
         self.nodes().filter(|node| node.role == NodeRole::Access)
     }
 
-    /// Whether a node of this id is or was in the cluster.
+    /// Whether a node with this id is or was in the cluster.
     #[must_use]
     pub fn gave_node_id(&self, id: NodeId) -> bool {
         id.0 > 0 && id.0 <= self.counters.node
@@ -177,17 +243,21 @@ impl Catalog {
         self.settings.get(name).map(String::as_str)
     }
 
-    /// The newest state of a noun, unless it is gone.
+    /// The newest state of an object; `None` if it was removed.
     #[must_use]
     pub fn noun(&self, key: &NounKey) -> Option<Noun> {
         Some(match key {
             NounKey::Table(id) => Noun::Table(Table::clone(self.tables.get(id)?)),
             NounKey::Group(id) => Noun::Group(PlacementGroup::clone(self.groups.get(id)?)),
-            NounKey::Chunk(id) => Noun::Chunk(Chunk::clone(self.chunks.get(id)?)),
+            NounKey::Chunk(id) => Noun::Chunk(Chunk::clone(self.chunks.get(id).or_else(|| self.dropping.get(id))?)),
             NounKey::Node(id) => Noun::Node(Node::clone(self.nodes.get(id)?)),
             NounKey::Setting(name) => {
                 Noun::Setting(Setting { name: name.clone(), value: self.settings.get(name)?.clone() })
             }
+            NounKey::Object(oid) => Noun::Object(Object::clone(self.objects.get(oid)?)),
+            NounKey::Role(id) => Noun::Role(Role::clone(self.roles.get(id)?)),
+            NounKey::Access(object) => Noun::Access(Access::clone(self.access.get(object)?)),
+            NounKey::Job(id) => Noun::Job(Job::clone(self.jobs.get(id)?)),
         })
     }
 
@@ -198,13 +268,17 @@ impl Catalog {
         let changed = (self.groups.values().map(|group| Noun::Group(PlacementGroup::clone(group))))
             .chain(self.nodes.values().map(|node| Noun::Node(Node::clone(node))))
             .chain(self.tables.values().map(|table| Noun::Table(Table::clone(table))))
-            .chain(self.chunks.values().map(|chunk| Noun::Chunk(Chunk::clone(chunk))))
+            .chain(self.chunks.values().chain(self.dropping.values()).map(|chunk| Noun::Chunk(Chunk::clone(chunk))))
             .chain(settings.map(|(name, value)| Noun::Setting(Setting { name: name.clone(), value: value.clone() })))
+            .chain(self.objects.values().map(|object| Noun::Object(Object::clone(object))))
+            .chain(self.roles.values().map(|role| Noun::Role(Role::clone(role))))
+            .chain(self.access.values().map(|access| Noun::Access(Access::clone(access))))
+            .chain(self.jobs.values().map(|job| Noun::Job(Job::clone(job))))
             .collect();
         CatalogDelta { from: CatalogVersion(0), to: self.version, changed, removed: Vec::new() }
     }
 
-    /// Keys of the nouns that came, went or changed since this was last asked.
+    /// Keys of the objects that were created, changed or removed since the last call.
     pub fn take_changed(&mut self) -> Vec<NounKey> {
         std::mem::take(&mut self.changed).into_iter().collect()
     }
@@ -227,6 +301,10 @@ impl Catalog {
 
     fn put_chunk(&mut self, chunk: Chunk) {
         self.changed.insert(NounKey::Chunk(chunk.id));
+        if chunk.state == ChunkState::Dropping {
+            self.dropping.insert(chunk.id, Arc::new(chunk));
+            return;
+        }
         self.cells.insert(chunk_cell(&chunk), chunk.id);
         self.chunks.insert(chunk.id, Arc::new(chunk));
     }

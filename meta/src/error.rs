@@ -1,4 +1,5 @@
-//! Why a member cannot start or go on. For the operator: the process ends and says so.
+//! Errors for which a member cannot start or continue. They are written for the operator, since the process ends with
+//! them.
 
 use std::io;
 use std::path::PathBuf;
@@ -7,27 +8,38 @@ use meridian_proto::Refusal;
 
 use crate::log::LogError;
 
+/// Advice for a folder that has lost files.
+const REMEDY: &str = "; if other access nodes run, take this one out with `meridian node remove`, empty its folder and \
+                      start it again with --join, else put back a copy of the whole data folder";
+
 #[derive(Debug, thiserror::Error)]
 pub enum MetaError {
-    #[error(transparent)]
+    #[error("{}{}", .0, remedy_of(.0))]
     Log(#[from] LogError),
     #[error("could not {what} {}: {source}", path.display())]
     Io { what: &'static str, path: PathBuf, source: io::Error },
     #[error("{} is in use by another process", .0.display())]
     InUse(PathBuf),
-    /// The folder is of another cluster or node.
+    /// A file that must exist is missing.
+    #[error("the file \"{name}\" in {} was lost{REMEDY}", folder.display())]
+    Lost { name: &'static str, folder: PathBuf },
+    /// The folder belongs to another cluster or node.
     #[error("{0}")]
     Identity(String),
-    /// The cluster does not take this node.
+    /// The cluster refuses this node.
     #[error("the cluster refused this node: {0}")]
     Refused(Refusal),
-    /// The node was removed, or another process has taken its place.
+    /// The node was removed from the cluster, or another process has replaced this one.
     #[error("{0}")]
     Expelled(String),
-    /// What a running member said when it ended.
+    /// The error with which a running member ended.
     #[error("this access node cannot go on: {0}")]
     Failed(String),
-    /// Raft has stopped, mostly since its files cannot be written.
+    /// Raft has stopped, mostly because its files cannot be written.
     #[error("the meta group stopped on this node: {0}")]
     Stopped(String),
+}
+
+fn remedy_of(error: &LogError) -> &'static str {
+    if matches!(error, LogError::Damaged { .. }) { REMEDY } else { "" }
 }

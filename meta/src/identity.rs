@@ -1,4 +1,4 @@
-//! Who a folder belongs to: `meta/identity`, written once and then only to count starts.
+//! The owner of a folder, in `meta/identity`. The file is written once; later only the starts in it change.
 
 use std::io::Read;
 use std::path::{Path, PathBuf};
@@ -11,33 +11,34 @@ use crate::error::MetaError;
 use crate::log::{LogError, read_whole, write_whole};
 
 const IDENTITY_KIND: u8 = 1;
-/// Format of the whole folder. A newer one is refused by name.
+/// Format version of the whole folder. A newer one is refused with its number.
 const FORMAT_VERSION: u32 = 1;
-/// Starts that are remembered while the cluster cannot hear of any. Of more, the first and the last ones: the cluster
-/// knows of that first one, or of one whose answer was lost.
+/// Most starts that are kept while the cluster cannot be told of them. The first and the latest ones are kept: the
+/// cluster knows the first, or has heard of one whose answer was lost.
 const STARTS_MAX: usize = 64;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Starts of this node so far, the present one included.
+    /// Number of the node's starts so far, including the current one.
     pub incarnation: Incarnation,
-    /// Marks of the last starts, from the last one that the cluster is known to have heard of to the present one.
+    /// Marks of the latest starts. The first is the last one that the cluster is known to have heard of; the last is
+    /// the current one.
     pub starts: Vec<PastStart>,
-    /// What the folder's log must hold by now.
+    /// How much of the member's log must exist in the folder.
     pub stage: Stage,
 }
 
-/// How far a new member has come. A folder that is behind its stage has lost its log, and with it perhaps a vote.
+/// Progress of a new member. A folder with less than its stage requires has lost its log, and perhaps a vote with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The cluster is being made here: this member alone begins the group, and puts into the catalog how many copies of
-    /// each chunk there are to be unless a hypertable says.
+    /// The member is creating the cluster. It starts the group alone, and writes the default number of copies of each
+    /// chunk into the catalog.
     Founding { replication_factor: u16 },
-    /// Let in; the leader may not have sent anything yet.
+    /// The cluster has accepted the node, but the leader may not have sent any entries yet.
     Joining,
-    /// There is a log.
+    /// The folder has a log.
     Settled,
 }
 
@@ -53,7 +54,7 @@ struct IdentityMessage {
     incarnation: u64,
     #[prost(enumeration = "StageNumber", tag = "5")]
     stage: i32,
-    /// While founding.
+    /// Set only in the stage `Founding`.
     #[prost(uint32, tag = "6")]
     replication_factor: u32,
     #[prost(message, repeated, tag = "7")]
@@ -80,7 +81,7 @@ impl IdentityFile {
         Self { path: folder.join("identity") }
     }
 
-    /// `None` for a folder that belongs to nobody yet.
+    /// Reads the identity; `None` for a folder that does not belong to any node yet.
     ///
     /// # Errors
     /// When the file is damaged or of a newer format.
@@ -115,7 +116,7 @@ impl IdentityFile {
         }))
     }
 
-    /// Returns once it is durable.
+    /// Writes the identity. Returns once it is durable.
     pub fn save(&self, identity: &Identity) -> Result<(), MetaError> {
         let (stage, replication_factor) = match identity.stage {
             Stage::Founding { replication_factor } => (StageNumber::Founding, replication_factor),
@@ -134,7 +135,7 @@ impl IdentityFile {
         Ok(write_whole(&self.path, IDENTITY_KIND, &message.encode_to_vec())?)
     }
 
-    /// Counts a start of the node, durably, before anything is done in its name (R3).
+    /// Counts a start of the node durably, before the process sends anything in the node's name (R3).
     pub fn count_start(&self, identity: &mut Identity, mark: StartMark) -> Result<(), MetaError> {
         identity.count_start(mark);
         self.save(identity)
@@ -142,13 +143,13 @@ impl IdentityFile {
 }
 
 impl Identity {
-    /// Of a folder that nobody has started from yet.
+    /// The identity of a folder before its first start.
     #[must_use]
     pub fn new(cluster: ClusterId, node: NodeId, stage: Stage) -> Self {
         Self { cluster, node, incarnation: Incarnation(0), starts: Vec::new(), stage }
     }
 
-    /// The present start, as others are told of it.
+    /// The current start, as other nodes are told of it.
     #[must_use]
     pub fn start(&self) -> Start {
         let mut before = self.starts.clone();
@@ -157,7 +158,7 @@ impl Identity {
         Start { node: self.node, incarnation: self.incarnation, mark, before }
     }
 
-    /// The start that comes next, if it gets this mark.
+    /// The next start, if it gets this mark.
     #[must_use]
     pub fn next_start(&self, mark: StartMark) -> Start {
         let mut next = self.clone();
@@ -173,17 +174,17 @@ impl Identity {
         }
     }
 
-    /// The cluster has heard of the present start: those before it are not asked for any more.
+    /// Notes that the cluster has heard of the current start. Earlier starts are no longer needed.
     pub fn note_heard(&mut self) {
         let present = self.incarnation;
         self.starts.retain(|start| start.incarnation == present);
     }
 }
 
-/// A mark for a start that is about to be made.
+/// A random mark for a new start.
 ///
 /// # Errors
-/// When this machine gives no random numbers.
+/// When the machine's source of random numbers cannot be read.
 pub fn random_mark() -> Result<StartMark, MetaError> {
     let mark = u64::from_le_bytes(random_bytes()?);
     Ok(StartMark(mark.max(1)))

@@ -1,5 +1,7 @@
-//! What the leader does beside answering: it judges by heartbeats who lives, brings access nodes into the group and out
-//! of it, stops its own heartbeats when it has lost its quorum, and leaves its office to another when its disk is full.
+//! The leader's background work. It judges by heartbeats which nodes are alive, and brings access nodes into the group
+//! and out of it. When another member should lead instead, it stops sending, so that the others elect one ([`office`]).
+
+mod office;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -14,26 +16,24 @@ use tracing::{info, warn};
 use crate::catalog::Proposal;
 use crate::raft::{Failure, Group, Membership, Reign};
 
-/// Pause between heartbeats of a node to the leader, unless said.
+/// Default pause between a node's heartbeats to the leader.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
-/// Silence after which a node counts as dead, unless said.
+/// Default silence after which a node counts as dead.
 pub const DEAD_AFTER: Duration = Duration::from_secs(2);
-/// How often the leader looks, unless nodes are to be dead sooner than that.
+/// Interval of the leader's checks. It is shorter if nodes count as dead sooner.
 const TICK: Duration = Duration::from_millis(250);
 /// Longest wait for one of the leader's own proposals.
 const STEP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Entries that a learner may be behind to be made a voter.
+/// Most entries that a learner may lack when it becomes a voter.
 const CAUGHT_UP_ENTRIES: u64 = 64;
-/// Free space of a disk on which a member leads better than on a full one.
+/// Free disk space above which another member is preferred to a leader with a full disk.
 const HANDOVER_BYTES_MIN: u64 = 64 << 20;
-/// Pause after a handover that nobody took: while it lasts there are no timestamps.
-const HANDOVER_AGAIN: Duration = Duration::from_secs(60);
 
 /// The last sign of life of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sign {
     pub at: Instant,
-    /// It was a heartbeat; else the leader only began to wait for one.
+    /// Whether this was a heartbeat. Otherwise it is only the time from which the leader has waited for one.
     pub was_heard: bool,
     pub incarnation: Incarnation,
     pub catalog_version: CatalogVersion,
@@ -41,7 +41,7 @@ pub struct Sign {
     pub disk_used_bytes: u64,
 }
 
-/// What nodes report to this leader.
+/// The last signs of life of all nodes, as reported to this leader.
 #[derive(Debug, Default)]
 pub struct Observed(Mutex<BTreeMap<NodeId, Sign>>);
 
@@ -64,7 +64,8 @@ impl Observed {
     }
 }
 
-/// Who changed between alive and dead, by the heartbeats. A process that has just become known has the whole time.
+/// Nodes whose state changes between live and dead, judged by their heartbeats. A process that has just become known
+/// gets the full time.
 fn judge(
     now: Instant,
     dead_after: Duration,
@@ -82,7 +83,7 @@ fn judge(
             disk_used_bytes: 0,
         };
         let sign = signs.entry(node.id).or_insert(waiting);
-        // A heartbeat of an earlier process says nothing of this one.
+        // A heartbeat of an earlier process does not count for the current one.
         if sign.incarnation < node.incarnation {
             *sign = waiting;
         }
@@ -98,13 +99,13 @@ fn judge(
     changes
 }
 
-/// One step that brings the group's membership nearer to the catalog's access nodes.
+/// One step that brings the membership of the group closer to the access nodes in the catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Step {
     AddLearner(NodeId, String),
     SetVoters(BTreeSet<u64>),
     RemoveLearner(NodeId),
-    /// Out of the group already: out of the catalog.
+    /// Removes a node from the catalog that is no longer in the group.
     RemoveNode(NodeId),
 }
 
@@ -121,7 +122,7 @@ fn next_step(access: &[Node], membership: &Membership, last_index: u64, voters_m
     {
         voters.insert(*learner);
     }
-    // A change that an earlier leader left half done is finished by asking for it again.
+    // A change that an earlier leader left half done is completed by requesting it again.
     if !voters.is_empty() && (voters != membership.voters || membership.is_changing) {
         return Some(Step::SetVoters(voters));
     }
@@ -136,50 +137,45 @@ fn next_step(access: &[Node], membership: &Membership, last_index: u64, voters_m
     })
 }
 
-/// Runs while the member does; acts while it leads.
+/// Runs as long as the member does. It acts only while the member leads.
 pub async fn run(group: Group, observed: Arc<Observed>, voters_max: usize, dead_after: Duration) {
+    // Both run concurrently. A proposal without an answer must not keep the leader from noticing that it has lost its
+    // quorum.
+    let holding = office::hold(&group, || is_unfit(&group, &observed, dead_after));
+    tokio::join!(holding, tend(&group, &observed, voters_max, dead_after));
+}
+
+/// Judges nodes, and brings the membership of the group closer to the access nodes in the catalog.
+async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after: Duration) {
     let mut ticks = tokio::time::interval(TICK.min(dead_after / 4));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reign: Option<Reign> = None;
-    let lease_length = group.intervals().election_max * 2;
-    let mut lease = Lease::new(lease_length, Instant::now());
-    let mut handover = Handover::new(lease_length * 3);
-    let mut is_beating = true;
     loop {
         ticks.tick().await;
-        lease.step(group.quorum_silence(), Instant::now());
-        let is_unfit = reign.is_some() && is_unfit(&group, &observed, dead_after);
-        group.set_resting(handover.step(is_unfit, Instant::now()));
-        let should_beat = lease.is_sending && !handover.is_resting();
-        if should_beat != is_beating {
-            is_beating = should_beat;
-            warn!(enabled = is_beating, is_unfit, "heartbeats of the meta leader");
-            group.set_heartbeats(is_beating);
-        }
         let now_reign = group.reign();
         if now_reign != reign {
             reign = now_reign;
             observed.clear();
         }
-        if reign.is_none() {
+        if reign.is_none() || group.is_resting() {
             continue;
         }
         let nodes: Vec<Node> = group.read(|state| state.catalog.nodes().map(|node| Node::clone(node)).collect());
         let changes = judge(Instant::now(), dead_after, &nodes, &mut observed.signs());
         for (node, state) in changes {
             info!(%node, state = state.name(), "node changes state");
-            attempt(&group, Command::SetNodeState { node, state }).await;
+            attempt(group, Command::SetNodeState { node, state }).await;
         }
         let access: Vec<Node> = nodes.into_iter().filter(|node| node.role == NodeRole::Access).collect();
         if let Some(step) = next_step(&access, &group.membership(), group.last_index(), voters_max) {
-            take(&group, step).await;
+            take(group, step).await;
         }
     }
 }
 
-/// Whether this leader's disk is full, and another voter has space and all entries.
+/// Whether this leader's disk is full while another voter has space and nearly all entries.
 fn is_unfit(group: &Group, observed: &Observed, dead_after: Duration) -> bool {
-    if !group.is_short_of_space() {
+    if group.reign().is_none() || !group.is_short_of_space() {
         return false;
     }
     let now = Instant::now();
@@ -192,7 +188,7 @@ fn is_unfit(group: &Group, observed: &Observed, dead_after: Duration) -> bool {
     others_caught_up(&membership, group.node(), last_index).any(|node| signs.get(&node).is_some_and(can_lead))
 }
 
-/// Voters beside `own` that have about all entries.
+/// Voters other than `own` that lack at most [`CAUGHT_UP_ENTRIES`] entries.
 fn others_caught_up(membership: &Membership, own: NodeId, last_index: u64) -> impl Iterator<Item = NodeId> {
     let others = membership.voters.iter().filter(move |id| **id != own.0);
     let is_caught_up =
@@ -215,7 +211,7 @@ async fn take(group: &Group, step: Step) {
     };
     let late = Failure::Unavailable("no quorum in time".to_owned());
     if let Err(failure) = tokio::time::timeout(STEP_TIMEOUT, taken).await.unwrap_or(Err(late)) {
-        // The next tick looks at what became of it.
+        // The next tick tries again, from the membership at that time.
         warn!(?step, ?failure, "membership step not taken");
     }
 }
@@ -230,73 +226,6 @@ async fn attempt(group: &Group, command: Command) {
         }
         Ok(Err(failure)) => warn!(command = ?proposal.command, ?failure, "the leader's own command failed"),
         Err(_) => warn!(command = ?proposal.command, "the leader's own command got no quorum in time"),
-    }
-}
-
-/// The leader's lease. Raft as it is here neither steps down nor asks before it votes: a leader that still reaches its
-/// followers, but does not hear them, would keep them from electing another one for ever.
-struct Lease {
-    length: Duration,
-    is_sending: bool,
-    /// When heartbeats were last stopped or begun.
-    since: Instant,
-}
-
-impl Lease {
-    fn new(length: Duration, now: Instant) -> Self {
-        Self { length, is_sending: true, since: now }
-    }
-
-    /// Whether to send from now on; `silence` is the time since a quorum last answered.
-    fn step(&mut self, silence: Option<Duration>, now: Instant) -> bool {
-        let is_lost = silence.is_some_and(|silence| silence > self.length);
-        let elapsed = now.duration_since(self.since);
-        let changes = match self.is_sending {
-            // Heartbeats that have just begun again get the time to be answered.
-            true => is_lost && elapsed > self.length,
-            // After the time of an election it tries again: perhaps there was nobody to elect another one.
-            false => !is_lost || elapsed > self.length * 3,
-        };
-        if changes {
-            *self = Self { length: self.length, is_sending: !self.is_sending, since: now };
-        }
-        self.is_sending
-    }
-}
-
-/// A leader on a full disk rests: it answers nothing and sends no heartbeat, so that the others elect one that can take
-/// what is new. Raft as it is here has no other way to hand over.
-struct Handover {
-    /// Of one rest; the time of an election.
-    length: Duration,
-    resting_since: Option<Instant>,
-    not_before: Option<Instant>,
-}
-
-impl Handover {
-    fn new(length: Duration) -> Self {
-        Self { length, resting_since: None, not_before: None }
-    }
-
-    fn is_resting(&self) -> bool {
-        self.resting_since.is_some()
-    }
-
-    /// Whether to rest from now on. `is_unfit`: it leads, and another one could do it better.
-    fn step(&mut self, is_unfit: bool, now: Instant) -> bool {
-        let Some(since) = self.resting_since else {
-            let may_rest = self.not_before.is_none_or(|not_before| now >= not_before);
-            self.resting_since = (is_unfit && may_rest).then_some(now);
-            return self.is_resting();
-        };
-        if !is_unfit {
-            self.resting_since = None;
-        } else if now.duration_since(since) > self.length {
-            // Nobody wanted: better a leader that takes little than none.
-            self.resting_since = None;
-            self.not_before = Some(now + HANDOVER_AGAIN);
-        }
-        self.is_resting()
     }
 }
 
@@ -402,44 +331,6 @@ mod tests {
             let late = start + dead_after + Duration::from_millis(1);
             assert_eq!(judge(late, dead_after, &live(&[5]), &mut signs), [(NodeId(5), NodeState::Dead)]);
         }
-    }
-
-    #[test]
-    fn a_leader_without_quorum_stops_its_heartbeats_and_tries_again_later() {
-        let start = Instant::now();
-        let second = Duration::from_secs(1);
-        let mut lease = Lease::new(second, start);
-        assert!(lease.step(None, start + 9 * second), "it leads nobody");
-        assert!(lease.step(Some(second), start + 9 * second));
-        assert!(!lease.step(Some(2 * second), start + 10 * second));
-        assert!(!lease.step(Some(3 * second), start + 11 * second));
-        assert!(lease.step(Some(6 * second), start + 14 * second));
-        assert!(lease.step(Some(7 * second), start + 15 * second), "the answer is on its way");
-        assert!(!lease.step(Some(8 * second), start + 16 * second));
-        assert!(lease.step(Some(second), start + 17 * second), "it is heard again");
-    }
-
-    #[test]
-    fn a_leader_on_a_full_disk_rests_until_another_one_leads() {
-        let start = Instant::now();
-        let second = Duration::from_secs(1);
-        let mut handover = Handover::new(4 * second);
-        assert!(!handover.step(false, start));
-        assert!(handover.step(true, start + second));
-        assert!(handover.step(true, start + 5 * second), "there is an election");
-        assert!(!handover.step(false, start + 6 * second), "it follows");
-        assert!(handover.step(true, start + 7 * second), "it leads again");
-    }
-
-    #[test]
-    fn a_leader_in_whose_place_nobody_comes_goes_on_for_a_while() {
-        let start = Instant::now();
-        let second = Duration::from_secs(1);
-        let mut handover = Handover::new(4 * second);
-        assert!(handover.step(true, start));
-        assert!(!handover.step(true, start + 5 * second));
-        assert!(!handover.step(true, start + 4 * second + HANDOVER_AGAIN));
-        assert!(handover.step(true, start + 5 * second + HANDOVER_AGAIN));
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! The meta group: access nodes that keep one catalog by Raft, place new chunks, and hand out timestamps.
+//! The meta group: access nodes that keep one catalog by Raft, place new chunks, and give out timestamps.
 //!
-//! A command becomes an entry of the log ([`log`], on disk), the entry is agreed on ([`raft`], which alone knows
-//! openraft) and changes the [`catalog`] in the same way on every member. The leader in addition gives timestamps
-//! ([`oracle`]), watches which nodes live and brings its own members into the group ([`leader`]). [`service`] is what
-//! others ask it by gRPC, [`member`] starts and stops all of it over one folder.
+//! A command becomes an entry of the log ([`log`], on disk). The members agree on the entry ([`raft`], the only module
+//! that knows openraft). Then it changes the [`catalog`] in the same way on every member. The leader also gives out
+//! timestamps ([`oracle`]), judges which nodes are alive, and adds members to the group ([`leader`]). [`service`]
+//! offers all this over gRPC; [`member`] starts and stops it over one folder.
 //!
 //! Modules in order; each uses only those above it.
 

@@ -1,6 +1,6 @@
-//! What a member keeps on disk under `meta/`: the log of entries, its vote, and the newest image of the catalog. All of
-//! it is framed and checksummed, so that damage is told from absence: a torn tail of the log is cut, anything else that
-//! is not what was written is an error that names file and position.
+//! The files of a member under `meta/`: the log of entries, its vote, and the newest image of the catalog. All records
+//! are framed and checksummed, so that damage is never taken for absence. A torn end of the log is cut off. Any other
+//! damage is an error that names the file and the position.
 //!
 //! ```text
 //! meta/vote                          one record, replaced by rename
@@ -12,6 +12,8 @@
 mod encoding;
 mod files;
 mod image;
+mod images;
+mod purge;
 mod reserve;
 mod segment;
 mod space;
@@ -25,21 +27,23 @@ use std::path::{Path, PathBuf};
 pub use encoding::{COMMAND_BYTES_MAX, decode_entry, encode_entry};
 pub use files::{read_whole, write_whole};
 pub use image::{CatalogImage, ImageFile};
+pub use images::Images;
 pub use segment::LogFiles;
 pub use space::DiskSpace;
 pub use vote::VoteFile;
 pub use writer::{LogStore, Opened};
 
-/// Who proposed an entry, and where in the log it stands. Ordered as Raft compares logs.
+/// Position of an entry in the log, with the term and the leader that proposed it. Ordered as Raft compares logs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct EntryId {
     pub term: u64,
-    /// The leader of that term.
+    /// The node that led in this term.
     pub node: u64,
     pub index: u64,
 }
 
-/// Members of the group as an entry sets them: one set of voters, or two while it changes; addresses of all members.
+/// Members of the group, as set by an entry: one set of voters, or two during a change, and the addresses of all
+/// members.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Members {
     pub voters: Vec<BTreeSet<u64>>,
@@ -48,7 +52,7 @@ pub struct Members {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// What a new leader begins with.
+    /// The entry with which a new leader begins its term.
     Blank,
     /// An encoded proposal.
     Command(Vec<u8>),
@@ -61,12 +65,12 @@ pub struct Entry {
     pub payload: Payload,
 }
 
-/// A promise to follow nobody older.
+/// A vote: a promise not to follow a leader of an earlier term.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Vote {
     pub term: u64,
     pub node: u64,
-    /// Whether a quorum made that node leader.
+    /// Whether a quorum has made the node leader.
     pub committed: bool,
 }
 
@@ -75,10 +79,10 @@ pub struct Vote {
 pub enum LogError {
     #[error("could not {what} {}: {source}", path.display())]
     Io { what: &'static str, path: PathBuf, source: io::Error },
-    /// Nothing was written, and the same may be tried again when there is space.
+    /// The disk is full. Nothing was written, so the write can be retried when there is space.
     #[error("could not {what} {}: the disk is full; free some space", path.display())]
     Full { what: &'static str, path: PathBuf },
-    /// Bytes are not what was written.
+    /// The bytes on disk are not those that were written.
     #[error("{} is damaged at byte {position}: {what}", path.display())]
     Damaged { path: PathBuf, position: u64, what: String },
     #[error("{} has format version {found}, this program reads up to {known}", path.display())]
@@ -90,8 +94,8 @@ impl LogError {
         move |source| Self::Io { what, path: path.to_owned(), source }
     }
 
-    /// Of a write, whose failure for want of space leaves nothing behind. A sync that fails is never told so: what it
-    /// left on the disk is unknown.
+    /// The error of a failed write. A write that fails on a full disk leaves nothing behind and may be retried. A
+    /// failed sync never counts as such: the content of the disk is then unknown.
     fn writing(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> Self {
         move |source| match source.kind() {
             io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded => Self::Full { what, path: path.to_owned() },

@@ -1,4 +1,4 @@
-//! A member: one access node's part in the meta group, over one folder.
+//! A member: an access node's part in the meta group, over one folder.
 
 mod found;
 mod returning;
@@ -9,7 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
 use meridian_client::cluster::{Channels, LocalMember};
 use meridian_proto::wire::meta_server::MetaServer;
 use meridian_proto::{ClusterId, NodeId, wire};
@@ -25,19 +25,19 @@ use crate::oracle::Timestamps;
 use crate::raft::{Group, GroupOptions, Intervals};
 use crate::service::{InitRequest, MetaService, Phase, Running};
 
-/// Voters of the group, unless said; further access nodes are learners.
+/// Default number of voters in the group. Further access nodes are learners.
 pub const VOTERS_MAX: usize = 3;
-/// Entries after which a new image is made.
+/// Number of entries after which a new image is made.
 pub const IMAGE_EVERY_ENTRIES: u64 = 10_000;
-/// Longest wait for a process that holds the folder and is about to end.
+/// Longest wait for the lock of a folder whose last process is just ending.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// How an empty folder becomes a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bootstrap {
-    /// By `cluster init`, or by a cluster that one of the peers is in.
+    /// Waits for `cluster init`, or for a peer's cluster to accept it.
     Wait,
-    /// It begins a cluster of its own at once.
+    /// Creates its own cluster at once.
     Init { replication_factor: u16 },
 }
 
@@ -45,13 +45,13 @@ pub enum Bootstrap {
 pub struct MemberOptions {
     /// The node's data folder; this member's files are in `meta/` below it.
     pub directory: PathBuf,
-    /// Where other nodes reach this one, `host:port`.
+    /// Address at which other nodes reach this one, `host:port`.
     pub address: String,
-    /// Where its gateway takes SQL.
+    /// Address at which the node's gateway accepts SQL connections.
     pub sql_address: Option<String>,
-    /// Empty: the cluster gives one.
+    /// The node's name. If empty, the cluster chooses one.
     pub name: String,
-    /// Addresses of access nodes; its own may be among them.
+    /// Addresses of access nodes. The node's own may be among them.
     pub peers: Vec<String>,
     pub bootstrap: Bootstrap,
     pub channels: Channels,
@@ -65,7 +65,7 @@ pub struct MemberOptions {
 }
 
 impl MemberOptions {
-    /// A member that waits for its cluster, with shipped intervals.
+    /// Options for a member that waits for its cluster, with default intervals.
     #[must_use]
     pub fn new(directory: impl Into<PathBuf>, address: impl Into<String>, channels: Channels) -> Self {
         Self {
@@ -89,26 +89,26 @@ impl MemberOptions {
 pub struct Member {
     shared: Arc<Shared>,
     service: MetaService,
-    /// For callers in this process, who hold it weakly.
+    /// The member for callers in this process. They have weak references to it.
     _local: Arc<dyn LocalMember>,
     life: JoinHandle<()>,
 }
 
-/// What the member's tasks have in common.
+/// State that the member's tasks share.
 struct Shared {
     options: MemberOptions,
     folder: PathBuf,
     identity_file: IdentityFile,
     phase: watch::Sender<Phase>,
     tasks: Mutex<Vec<JoinHandle<()>>>,
-    /// Once there is one, whatever the phase: it has to be stopped.
+    /// The Raft group, present once it is started. Shutdown must stop it in every phase.
     group: Mutex<Option<Group>>,
-    /// Held while the process uses the folder.
+    /// Keeps the folder locked as long as the process uses it.
     _lock: File,
 }
 
 impl Member {
-    /// Opens the folder, and starts as the member that it belongs to or waits to become one.
+    /// Opens the folder. Starts as the member to which the folder belongs, or waits to become one.
     ///
     /// # Errors
     /// When the folder is in use, damaged, or of a newer format.
@@ -118,7 +118,7 @@ impl Member {
         let lock = lock(&folder).await?;
         let identity_file = IdentityFile::new(&folder);
         let identity = identity_file.read()?;
-        // Before anything is counted or written: another cluster's or another node's folder stays as it is.
+        // The peers are asked before anything is written: a folder of another cluster or node must stay unchanged.
         if let Some(identity) = &identity {
             returning::ask_peers(identity, &options).await?;
         }
@@ -150,14 +150,14 @@ impl Member {
     #[must_use]
     pub fn service(&self) -> MetaServer<MetaService> {
         MetaServer::new(self.service.clone())
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX)
+            .max_decoding_message_size(CATALOG_BYTES_MAX)
+            .max_encoding_message_size(CATALOG_BYTES_MAX)
     }
 
     /// Waits until this node is in an initialised cluster that knows of its start.
     ///
     /// # Errors
-    /// When it cannot come in or go on.
+    /// When the node cannot join or continue.
     pub async fn ready(&self) -> Result<(ClusterId, NodeId), MetaError> {
         let mut phase = self.shared.phase.subscribe();
         let settled = phase.wait_for(|phase| match phase {
@@ -172,7 +172,8 @@ impl Member {
         }
     }
 
-    /// Waits until this member cannot go on: its files failed, or the cluster does not want it. The process then ends.
+    /// Waits until this member cannot continue: its files have failed, or the cluster has expelled it. The process then
+    /// ends.
     pub async fn failed(&self) -> MetaError {
         let mut phase = self.shared.phase.subscribe();
         match phase.wait_for(|phase| matches!(phase, Phase::Failed(_))).await.as_deref() {
@@ -188,17 +189,17 @@ impl Member {
         group.as_ref().is_some_and(Group::is_short_of_space)
     }
 
-    /// As `Meta.Status` tells it.
+    /// The answer to `Meta.Status`.
     pub async fn status(&self) -> wire::StatusResponse {
         use wire::meta_server::Meta;
         let status = self.service.status(Request::new(wire::StatusRequest::default())).await;
         status.map(tonic::Response::into_inner).unwrap_or_default()
     }
 
-    /// Stops and closes the folder. A leader's followers elect another one.
+    /// Stops the member and closes its folder. If it leads, its followers elect another leader.
     pub async fn shutdown(self) {
         self.life.abort();
-        // It ends by being aborted.
+        // The task was aborted, so this is always an error.
         let _ = self.life.await;
         let group = self.shared.group.lock().unwrap_or_else(PoisonError::into_inner).take();
         let tasks = std::mem::take(&mut *self.shared.tasks.lock().unwrap_or_else(PoisonError::into_inner));
@@ -209,7 +210,7 @@ impl Member {
             group.shutdown().await;
         }
         for task in tasks {
-            // As above.
+            // The task was aborted, so this is always an error.
             let _ = task.await;
         }
         self.shared.phase.send_replace(Phase::Failed("it was shut down".to_owned()));
@@ -217,7 +218,7 @@ impl Member {
 }
 
 impl Shared {
-    /// The member's life after its start.
+    /// Runs the member after its start.
     async fn live(self: Arc<Self>, running: Option<(Identity, Group)>, mut init: mpsc::Receiver<InitRequest>) {
         let (identity, group) = match running {
             Some(running) => running,
@@ -251,9 +252,9 @@ impl Shared {
         }
     }
 
-    /// Starts the group's member on its files.
+    /// Starts the member of the group on its files.
     async fn begin(&self, mut identity: Identity, opened: Opened) -> Result<(Identity, Group), MetaError> {
-        // R3: counted on disk before anything is done in this start's name.
+        // R3: the start is counted on disk before the process sends anything in the node's name.
         self.identity_file.count_start(&mut identity, random_mark()?)?;
         let options = GroupOptions {
             cluster: identity.cluster,
@@ -272,15 +273,15 @@ impl Shared {
         Ok((identity, group))
     }
 
-    /// Comes to the point from which on the folder must hold a log.
+    /// Announces the start and waits for the log. From then on the folder must have a log.
     async fn settle(&self, group: &Group, mut identity: Identity) -> Result<(), MetaError> {
         self.announce(group, &identity).await?;
-        // The leader brings the log to a new member; without it this one could not answer anything anyway.
+        // The leader sends the log to a new member, which cannot answer anything before.
         group.wait_applied(1).await.map_err(|_| MetaError::Stopped("it was shut down".to_owned()))?;
         let was_settled = std::mem::replace(&mut identity.stage, Stage::Settled) == Stage::Settled;
         identity.note_heard();
         match self.identity_file.save(&identity) {
-            // It remembers more starts than it needs to.
+            // If this write fails, the folder only keeps more starts than it needs.
             Err(error) if was_settled => {
                 tracing::warn!(%error, "this start is not noted as heard of");
                 Ok(())
@@ -303,7 +304,7 @@ fn io_error(what: &'static str, path: &Path, source: std::io::Error) -> MetaErro
     MetaError::Io { what, path: path.to_owned(), source }
 }
 
-/// The folder's lock. A predecessor that is just ending has a moment.
+/// Locks the folder. Waits a moment for a previous process that is just ending.
 async fn lock(folder: &Path) -> Result<File, MetaError> {
     let path = folder.join("lock");
     let file = File::create(&path).map_err(|source| io_error("create", &path, source))?;
@@ -320,17 +321,17 @@ async fn lock(folder: &Path) -> Result<File, MetaError> {
     }
 }
 
-/// Files that belong together are all there, or none.
+/// Checks that files that belong together are all present, or none of them.
 fn check_whole(folder: &Path, identity: Option<&Identity>, opened: &Opened) -> Result<(), MetaError> {
     let has_vote = opened.store.vote().is_some();
     let lost = match identity {
-        // Somebody's log, whose name was lost, must not be taken over.
+        // The log belongs to a node whose identity was lost. Another node must not take it over.
         None => (has_vote || opened.image.is_some()).then_some("identity"),
-        // A voter that forgot its vote could vote twice.
+        // A voter that has lost its vote could vote twice in a term.
         Some(identity) => (identity.stage == Stage::Settled && !has_vote).then_some("vote"),
     };
     match lost {
-        Some(name) => Err(MetaError::Identity(format!("the file \"{name}\" in {} was lost", folder.display()))),
+        Some(name) => Err(MetaError::Lost { name, folder: folder.to_owned() }),
         None => Ok(()),
     }
 }

@@ -1,8 +1,9 @@
-//! The timestamp oracle: [`Oracle`] decides, [`Timestamps`] runs it on the leader.
+//! The timestamp oracle. [`Oracle`] decides, [`Timestamps`] runs it on the leader.
 //!
-//! R1 in steps: a window of timestamps is an entry of the log, so no two leaders ever have the same one; a timestamp is
-//! taken from the window first, then the commit index is read and a quorum confirms the leadership *of the reign whose
-//! window it is*, then that index is waited for, then (timestamp, catalog version) is answered.
+//! R1 in steps. A window of timestamps is an entry of the log, so no two leaders ever have the same one. The leader
+//! first takes a timestamp from its window. Then it reads the commit index, and a quorum confirms its leadership *for
+//! the term that owns the window*. It waits until that index is applied, and answers with the timestamp and the catalog
+//! version.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -17,16 +18,16 @@ use tracing::{debug, warn};
 use crate::catalog::Proposal;
 use crate::raft::{Failure, Group, Reign};
 
-/// Timestamps of one window. At a million statements a second an entry per second.
+/// Timestamps in one window. At a million statements a second this is one entry per second.
 pub const WINDOW: u64 = 1_000_000;
-/// Calls waiting for their round.
+/// Most calls that wait for a timestamp.
 const WAITING_MAX: usize = 4096;
-/// Rounds tried for one batch before the callers are told: each loses at most the time of one heartbeat.
+/// Attempts for one batch of calls before they fail. Each attempt loses at most the time of one heartbeat.
 const ATTEMPTS: usize = 4;
 /// Longest wait for an entry with a new window.
 const EXTEND_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Which timestamps may be given. Pure.
+/// Decides which timestamps may be given out. Pure.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Oracle {
     window: Option<Window>,
@@ -34,14 +35,14 @@ pub struct Oracle {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Window {
-    /// The leadership that has it; another one of the same node has another window.
+    /// The term of leadership that reserved this window. A later term of the same node reserves its own.
     reign: Reign,
     next: u64,
     upto: u64,
 }
 
 impl Oracle {
-    /// An entry of `reign` was applied that makes the timestamps after `before`, up to `upto`, its own.
+    /// Adds a window that an applied entry of `reign` reserved: the timestamps after `before`, up to `upto`.
     pub fn extend(&mut self, reign: Reign, before: Ts, upto: Ts) {
         assert!(before < upto, "a window has timestamps");
         match &mut self.window {
@@ -52,7 +53,7 @@ impl Oracle {
         }
     }
 
-    /// The first of `count` successive timestamps, if the reign's window has them.
+    /// The first of `count` successive timestamps; `None` if the window of `reign` has too few left.
     pub fn allocate(&mut self, reign: Reign, count: u64) -> Option<Ts> {
         let window = self.window.as_mut().filter(|window| window.reign == reign)?;
         let first = window.next;
@@ -61,7 +62,7 @@ impl Oracle {
         Some(Ts(first))
     }
 
-    /// Whether the reign should ask for a further window by now.
+    /// Whether the leader should already reserve the next window.
     #[must_use]
     pub fn wants_more(&self, reign: Reign) -> bool {
         let window = self.window.filter(|window| window.reign == reign);
@@ -69,7 +70,7 @@ impl Oracle {
     }
 }
 
-/// A timestamp, and the catalog version that a statement at it needs.
+/// A timestamp with the catalog version that a statement at it needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Stamp {
     pub timestamp: Ts,
@@ -78,12 +79,12 @@ pub struct Stamp {
 
 type Waiter = oneshot::Sender<Result<Stamp, Failure>>;
 
-/// The oracle of this member; answers while it leads.
+/// The oracle of this member. It answers only while the member leads.
 #[derive(Clone)]
 pub struct Timestamps(mpsc::Sender<Waiter>);
 
 impl Timestamps {
-    /// Starts the task that runs the rounds.
+    /// Starts the task that serves the calls.
     #[must_use]
     pub fn start(group: Group) -> (Self, JoinHandle<()>) {
         let (sender, receiver) = mpsc::channel(WAITING_MAX);
@@ -91,7 +92,7 @@ impl Timestamps {
         (Self(sender), tokio::spawn(runner.run(receiver)))
     }
 
-    /// A timestamp above every one answered before this was called.
+    /// A timestamp above every one that was answered before this call.
     ///
     /// # Errors
     /// When this member does not lead, or no quorum confirms it.
@@ -107,7 +108,7 @@ impl Timestamps {
 struct Runner {
     group: Group,
     oracle: Arc<Mutex<Oracle>>,
-    /// An entry with a further window is under way.
+    /// Whether an entry that reserves the next window is in flight.
     extending: Arc<AtomicBool>,
 }
 
@@ -125,19 +126,19 @@ impl Runner {
                 }
                 () = self.group.reign_changed(known) => {
                     known = self.group.reign();
-                    // A new leader has its window before the first statement asks.
+                    // A new leader reserves its window before the first statement asks.
                     known.into_iter().for_each(|reign| self.extend_ahead(reign));
                 }
             }
         }
     }
 
-    /// One round for all who wait now; who comes later waits for the next.
+    /// Serves all waiting callers in one round. Later callers wait for the next round.
     async fn serve(&self, batch: &mut Vec<Waiter>) {
         let round = self.round(batch.len() as u64).await;
         for (offset, waiter) in (0..).zip(batch.drain(..)) {
             let stamp = round.clone().map(|first| Stamp { timestamp: Ts(first.timestamp.0 + offset), ..first });
-            // Who has gone meanwhile does not want it.
+            // Sending fails if the caller no longer waits.
             let _ = waiter.send(stamp);
         }
     }
@@ -156,7 +157,8 @@ impl Runner {
                     let version = self.group.read(|state| state.catalog.version());
                     return Ok(Stamp { timestamp, version });
                 }
-                // Deposed and elected again in between: the timestamp is from a window of long ago.
+                // This member lost its leadership and won it again in between. The timestamp is from the window of the
+                // old term.
                 Ok(confirmed) => debug!(?reign, now = ?confirmed.reign, "another reign was confirmed"),
                 Err(Failure::Unavailable(reason)) => failure = Failure::Unavailable(reason),
                 Err(failure) => return Err(failure),
@@ -184,7 +186,7 @@ impl Runner {
         }
     }
 
-    /// Asks for a further window without waiting, unless that is under way.
+    /// Reserves the next window in the background, unless that is already in flight.
     fn extend_ahead(&self, reign: Reign) {
         if self.extending.swap(true, Ordering::AcqRel) {
             return;
@@ -205,7 +207,7 @@ impl Runner {
         let proposed = tokio::time::timeout(EXTEND_TIMEOUT, self.group.propose(&proposal)).await;
         let late = |_| Failure::Unavailable("no quorum takes the next window of timestamps".to_owned());
         let (answer, reign) = proposed.map_err(late)??;
-        // Refused: another window was applied since it was read. The caller looks again.
+        // The command was refused because another window was applied in the meantime. The caller tries again.
         if answer.outcome.is_ok() {
             self.oracle.lock().unwrap_or_else(PoisonError::into_inner).extend(reign, answer.oracle_before, upto);
         }
@@ -244,7 +246,7 @@ mod tests {
         assert_eq!(oracle.allocate(reign(3, 1), 1), None);
         oracle.extend(reign(3, 1), Ts(20), Ts(30));
         assert_eq!(oracle.allocate(reign(3, 1), 1), Some(Ts(21)));
-        // A late answer of the old reign changes nothing.
+        // A late answer for the old term of leadership has no effect.
         oracle.extend(reign(1, 1), Ts(30), Ts(40));
         assert_eq!(oracle.allocate(reign(3, 1), 1), Some(Ts(22)));
     }
@@ -259,7 +261,7 @@ mod tests {
         assert!(oracle.wants_more(reign(1, 1)));
     }
 
-    /// Leaders come and go; each extends from the applied state, which is the same for all.
+    /// Leaders change at random. Each one extends the window from the applied state, which is the same for all.
     #[test]
     fn no_timestamp_is_given_twice_or_goes_back_under_any_seed() {
         for seed in 0..300 {

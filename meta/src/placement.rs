@@ -1,5 +1,5 @@
-//! Which nodes hold the slots of a placement group. A pure function of the nodes and of where the slots are now, and
-//! idempotent: what it answered is what it answers again.
+//! Decides which nodes hold the slots of a placement group. It is a pure function of the nodes and the slots' current
+//! places. It is idempotent: its own result is not changed again.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -9,13 +9,13 @@ use meridian_proto::NodeId;
 /// Nodes of each slot, primary first.
 pub type Placement = Vec<Vec<NodeId>>;
 
-/// A node that slots may be put on.
+/// A node that can take slots.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Candidate {
     pub node: NodeId,
-    /// Share of the slots that it should get, relative to the others: its shards.
+    /// The node's share of the slots relative to others: its number of shards.
     pub weight: u32,
-    /// Slots of other groups on it; decides between nodes that are equal within the group.
+    /// Slots of other groups on the node. They decide between nodes that are equal within the group.
     pub load: u64,
 }
 
@@ -23,26 +23,26 @@ pub struct Candidate {
 pub struct Problem {
     pub candidates: Vec<Candidate>,
     pub slot_count: usize,
-    /// Wanted nodes per slot; with fewer candidates every slot is on all of them.
+    /// Wanted nodes per slot. With fewer candidates, every slot is on all of them.
     pub copies: usize,
-    /// Slots hold nothing yet and may leave the nodes they are on for an even spread.
+    /// Whether slots may move for an even spread, because they have no data yet.
     pub may_move: bool,
 }
 
-/// How good a placement is; less is better, the first field decides first.
+/// Quality of a placement; less is better. Fields are compared in order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Score {
-    /// Nodes that slots are short of.
+    /// Number of copies that slots lack.
     pub missing: usize,
-    /// Slots by which the fullest node leads more than the emptiest one, per weight, in 1/1000.
+    /// Difference between the fullest and the emptiest node in slots led, per weight, in 1/1000.
     pub primary_spread: u64,
-    /// The same for all copies.
+    /// The same difference for all copies.
     pub copy_spread: u64,
-    /// Slots whose primary is another one than before.
+    /// Slots whose primary has changed.
     pub moved: usize,
 }
 
-/// Places every slot: those that lie well stay, gaps are filled with the emptiest nodes.
+/// Places every slot. Existing places are kept, and missing copies go to the emptiest nodes.
 #[must_use]
 pub fn place(problem: &Problem, previous: &Placement) -> Placement {
     let mut draft = Draft::new(problem, previous);
@@ -77,7 +77,7 @@ pub fn score(problem: &Problem, previous: &Placement, placement: &Placement) -> 
     }
 }
 
-/// A placement in the making, with the count of what each node has.
+/// An unfinished placement, with the number of slots on each node.
 struct Draft<'a> {
     problem: &'a Problem,
     copies: usize,
@@ -87,7 +87,7 @@ struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    /// What of `previous` can stay.
+    /// Starts with the places of `previous` that can be kept.
     fn new(problem: &'a Problem, previous: &Placement) -> Self {
         let copies = problem.copies.min(problem.candidates.len());
         let known = |node: &NodeId| problem.candidates.iter().any(|candidate| candidate.node == *node);
@@ -127,7 +127,7 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The node with the least for its weight, which is not among `taken`.
+    /// The node with the fewest slots for its weight, without those in `taken`.
     fn emptiest(&self, counts: &BTreeMap<NodeId, u64>, taken: &[NodeId]) -> Option<NodeId> {
         let free = self.problem.candidates.iter().filter(|candidate| !taken.contains(&candidate.node));
         let fullness = |candidate: &&Candidate| {
@@ -138,7 +138,7 @@ impl<'a> Draft<'a> {
         free.min_by_key(fullness).map(|candidate| candidate.node)
     }
 
-    /// Takes primaries from the fullest node to the emptiest until that no longer helps.
+    /// Moves primaries from the fullest node to the emptiest one, as long as this evens out the spread.
     fn level(&mut self) {
         while let Some((slot, target)) = self.pick_move() {
             let source = self.slots[slot][0];
@@ -156,7 +156,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// A slot of the fullest node, and the emptiest node, if the move leaves the receiver emptier than the giver was.
+    /// The next move: a slot of the fullest node, and the emptiest node. `None` if the target would become as full as
+    /// the source is now.
     fn pick_move(&self) -> Option<(usize, NodeId)> {
         let share = |candidate: &Candidate, extra: u64| {
             let count = self.primaries.get(&candidate.node).copied().unwrap_or(0);
@@ -271,7 +272,7 @@ mod tests {
                 assert_eq!(unique.len(), nodes.len(), "seed {seed}: a node twice");
             }
             if second.may_move && !second.candidates.is_empty() {
-                // No move of one slot makes the fullest node less full than the receiver becomes.
+                // No single move can make the spread more even.
                 assert!(Draft::new(&second, &after).pick_move().is_none(), "seed {seed}");
             }
             if !second.may_move {

@@ -1,4 +1,4 @@
-//! The group: agreement on entries by openraft, which this module alone knows. Everyone else sees a [`Group`].
+//! The group: agreement on entries by openraft. Only this module knows openraft; all others use a [`Group`].
 
 mod machine;
 mod messages;
@@ -31,7 +31,7 @@ use crate::error::MetaError;
 use crate::log::{EntryId, LogStore, Opened, Vote};
 
 openraft::declare_raft_types!(
-    /// What openraft is told of our types.
+    /// Our types, as openraft needs them.
     pub(crate) TypeConfig:
         D = CommandBytes,
         R = Applied,
@@ -41,11 +41,12 @@ openraft::declare_raft_types!(
         SnapshotData = Vec<u8>,
 );
 
-/// A proposal as the log holds it: an encoded `ProposeRequest`.
+/// A proposal in its form in the log: an encoded `ProposeRequest`.
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct CommandBytes(Vec<u8>);
 
-/// What an entry came to. Never serialised: it goes from the state machine to the proposer in one process.
+/// The result of an entry. It is never serialised, since it goes from the state machine to the proposer within one
+/// process.
 #[derive(Clone, Debug, Default, serde::Serialize, serde::Deserialize)]
 pub(crate) struct Applied {
     #[serde(skip)]
@@ -54,16 +55,16 @@ pub(crate) struct Applied {
 
 /// Entries sent to a member in one message.
 const ENTRIES_PER_MESSAGE: u64 = 256;
-/// Entries kept behind an image, for members that are a little behind.
+/// Entries that are kept although an image includes them, for members that are a little behind.
 const ENTRIES_KEPT: u64 = 1000;
 /// Longest transfer of an image to a member.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Longest wait for Raft to tell what it found on disk.
+/// Longest wait for Raft to publish the state that it found on disk.
 const FIRST_METRICS: Duration = Duration::from_millis(300);
 
-/// How quickly the loss of a leader is noticed. A follower elects after a silence of `election_max` (the leader's
-/// lease) and a further random time from `election_min` to `election_max`.
+/// How quickly the loss of a leader is noticed. A follower starts an election after a silence of `election_max` (the
+/// leader's lease) plus a random time between `election_min` and `election_max`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Intervals {
     pub heartbeat: Duration,
@@ -72,7 +73,7 @@ pub struct Intervals {
 }
 
 impl Default for Intervals {
-    /// Silence of 1.1 to 1.4 s, noticed by a tick of 0.4 s: a new leader within 2 s.
+    /// A silence of 1.1 to 1.4 s, noticed within a tick of 0.4 s: a new leader within 2 s.
     fn default() -> Self {
         Self {
             heartbeat: Duration::from_millis(250),
@@ -85,49 +86,50 @@ impl Default for Intervals {
 pub struct GroupOptions {
     pub cluster: ClusterId,
     pub start: Start,
-    /// Where others reach this member.
+    /// Address at which others reach this member.
     pub address: String,
     pub channels: Channels,
     pub intervals: Intervals,
-    /// Entries after which a new image is made and the log before it goes.
+    /// Entries after which a new image is made and the log before it is purged.
     pub image_every_entries: u64,
 }
 
-/// One reign: a member that a quorum made leader of a term. Later ones are greater.
+/// One term of leadership: a term with the member that a quorum made its leader. Later terms are greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Reign {
     pub term: u64,
     pub leader: NodeId,
 }
 
-/// Why the group did not do it here and now.
+/// Why a call to the group has failed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Surely not proposed. The leader's address as far as known, else empty.
+    /// This member does not lead, so nothing was proposed. Holds the leader's address, or an empty string if it is
+    /// unknown.
     NotLeader(String),
-    /// No quorum, stopping, or no answer: a proposal may still be applied.
+    /// There was no quorum or no answer, or the member is stopping. A proposal may still be applied.
     Unavailable(String),
 }
 
-/// The leadership that a quorum confirmed, and the entry up to which a linearizable read must have applied.
+/// The term of leadership that a quorum confirmed, and the entry that a linearizable read must wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirmed {
     pub reign: Reign,
     pub index: u64,
 }
 
-/// A member of the group in its present form.
+/// The current members of the group.
 #[derive(Clone, Debug, Default)]
 pub struct Membership {
     pub voters: BTreeSet<u64>,
     pub learners: BTreeSet<u64>,
-    /// Index of the last entry known to be on each member; leader only.
+    /// Index of the last entry that each member is known to have. Known to the leader only.
     pub matched: BTreeMap<u64, u64>,
-    /// Between two sets of voters.
+    /// Whether the group is between two sets of voters.
     pub is_changing: bool,
 }
 
-/// Cheap to clone; clones are the same member.
+/// This node's member of the group. Cheap to clone; all clones share it.
 #[derive(Clone)]
 pub struct Group(Arc<Inner>);
 
@@ -141,24 +143,27 @@ struct Inner {
     address: String,
     expelled: Expelled,
     intervals: Intervals,
-    /// When a leader was last heard.
+    /// When this member last heard a leader.
     heard_leader: Mutex<Option<Instant>>,
-    /// It leads, and wants another one to.
-    is_resting: AtomicBool,
+    /// Whether this member leads but rests, so that another one is elected.
+    is_resting: Arc<AtomicBool>,
+    /// The term in which this member leads, and when that was first noticed.
+    in_office: Mutex<Option<(Reign, Instant)>>,
 }
 
 impl Group {
-    /// Starts this member on what its folder held.
+    /// Starts this member on the contents of its folder.
     ///
     /// # Errors
     /// When the image is unreadable.
     pub async fn start(options: GroupOptions, opened: Opened) -> Result<Self, MetaError> {
         let config = Arc::new(config(&options)?);
         let book = AddressBook::default();
-        let machine = Machine::open(opened.image, opened.image_file, book.clone())?;
+        let machine = Machine::open(opened.image, opened.images, book.clone())?;
         let published = machine.published();
         let expelled = Expelled::default();
         let node = options.start.node;
+        let is_resting = Arc::<AtomicBool>::default();
         let network = Network {
             cluster: options.cluster,
             channels: options.channels,
@@ -167,6 +172,7 @@ impl Group {
             address: options.address.clone(),
             published: Arc::clone(&published),
             expelled: expelled.clone(),
+            is_resting: Arc::clone(&is_resting),
         };
         resign(&opened.store, node).await?;
         let storage = RaftStorage(opened.store.clone());
@@ -183,11 +189,12 @@ impl Group {
             expelled,
             intervals: options.intervals,
             heard_leader: Mutex::new(None),
-            is_resting: AtomicBool::new(false),
+            is_resting,
+            in_office: Mutex::new(None),
         })))
     }
 
-    /// Makes this member the only one of a new group, unless the group exists.
+    /// Makes this member the only one of a new group, unless the group already exists.
     pub async fn initialize(&self, address: &str) -> Result<(), MetaError> {
         let stopped = |error: &dyn std::fmt::Display| MetaError::Stopped(error.to_string());
         if self.0.raft.is_initialized().await.map_err(|error| stopped(&error))? {
@@ -197,15 +204,17 @@ impl Group {
         self.0.raft.initialize(members).await.map_err(|error| stopped(&error))
     }
 
-    /// Elects at once if there is nobody to wait for.
+    /// Starts an election at once if this member is the only voter.
     pub async fn elect_if_alone(&self) {
         let mut metrics = self.0.raft.metrics();
-        // Raft tells of the membership that it found on disk a moment after it started; else its timer elects.
+        // Raft publishes the membership that it found on disk shortly after its start. If it takes longer, Raft's own
+        // timer starts the election.
         let known = metrics.wait_for(|metrics| metrics.membership_config.membership().nodes().next().is_some());
         let _ = tokio::time::timeout(FIRST_METRICS, known).await;
         let alone = self.membership().voters == BTreeSet::from([self.node().0]);
         if alone && self.reign().is_none() {
-            // A member that stops does not elect; whoever waits for it is told so.
+            // Triggering an election fails only if the member is stopping. Callers that wait for it get an error of
+            // their own.
             let _ = self.0.raft.trigger().elect().await;
         }
     }
@@ -221,7 +230,7 @@ impl Group {
         &self.0.start
     }
 
-    /// Where others reach this member.
+    /// Address at which others reach this member.
     #[must_use]
     pub fn own_address(&self) -> &str {
         &self.0.address
@@ -237,18 +246,19 @@ impl Group {
         self.0.intervals
     }
 
-    /// Reads this member's state; it may be behind.
+    /// Reads this member's state, which may lag behind the leader's.
     pub fn read<T>(&self, read: impl FnOnce(&State) -> T) -> T {
         self.0.published.read(read)
     }
 
-    /// What was applied last, as it goes on.
+    /// The position of the last applied entry, followed as it changes.
     #[must_use]
     pub fn progress(&self) -> watch::Receiver<Progress> {
         self.0.published.subscribe()
     }
 
-    /// Proposes an entry and waits until it is applied here. Also tells in which reign it was proposed.
+    /// Proposes an entry and waits until it is applied here. Also returns the term of leadership in which it was
+    /// proposed.
     pub async fn propose(&self, proposal: &Proposal) -> Result<(Answer, Reign), Failure> {
         if self.reign().is_none() || self.is_resting() {
             return Err(self.not_leader());
@@ -264,8 +274,8 @@ impl Group {
                 let answer = response.data.answer.map(|answer| (answer, reign));
                 answer.ok_or_else(|| Failure::Unavailable("an entry without answer".to_owned()))
             }
-            // Also for an entry that the next leader's log displaced here: a copy of it on another member may come back
-            // with that member as leader.
+            // This also covers an entry that the next leader's log has overwritten here. Another member may still have
+            // it, and bring it back as a later leader.
             Err(RaftError::APIError(ClientWriteError::ForwardToLeader(_))) => {
                 Err(Failure::Unavailable("the leader lost its office".to_owned()))
             }
@@ -273,14 +283,14 @@ impl Group {
         }
     }
 
-    /// Has a quorum confirm that this member leads now.
+    /// Lets a quorum confirm that this member leads now.
     pub async fn confirm(&self) -> Result<Confirmed, Failure> {
-        // What asks the others would keep them from electing.
+        // A question to the other members would keep them from electing another leader.
         if self.is_resting() {
             return Err(self.not_leader());
         }
         match self.0.raft.get_read_log_id().await {
-            // What a leader reads at is at least its own first entry, so that the entry's reign is its own.
+            // A leader reads at least at its own first entry, so this entry's term is its own.
             Ok((Some(read), _)) => Ok(Confirmed { reign: reign_of(&read), index: read.index }),
             Ok((None, _)) => Err(Failure::Unavailable("the leader has just taken office".to_owned())),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(self.not_leader()),
@@ -288,7 +298,7 @@ impl Group {
         }
     }
 
-    /// Waits until the entry of `index` is applied here.
+    /// Waits until the entry at `index` is applied here.
     pub async fn wait_applied(&self, index: u64) -> Result<(), Failure> {
         let mut progress = self.progress();
         let applied = progress.wait_for(|progress| progress.applied >= index).await;
@@ -299,16 +309,21 @@ impl Group {
         Failure::NotLeader(if self.is_resting() { String::new() } else { self.leader_address() })
     }
 
-    fn is_resting(&self) -> bool {
+    /// Whether this leader rests, so that another member is elected.
+    #[must_use]
+    pub fn is_resting(&self) -> bool {
         self.0.is_resting.load(Ordering::Acquire)
     }
 
-    /// A leader that rests answers nothing that needs the others; together with [`Self::set_heartbeats`] it is replaced.
+    /// Lets a leader rest or resume. A resting leader sends nothing to the others, and answers nothing that needs them.
+    /// So they elect another leader.
     pub fn set_resting(&self, is_resting: bool) {
         self.0.is_resting.store(is_resting, Ordering::Release);
+        // The network would not send heartbeats anyway, so Raft need not create them.
+        self.0.raft.runtime_config().heartbeat(!is_resting);
     }
 
-    /// This member's reign, if it believes to lead.
+    /// The term in which this member leads, if it believes that it does.
     #[must_use]
     pub fn reign(&self) -> Option<Reign> {
         let metrics = self.0.raft.metrics();
@@ -317,7 +332,7 @@ impl Group {
         leads.then(|| Reign { term: metrics.vote.leader_id.term, leader: self.node() })
     }
 
-    /// Waits until the leader, as this member sees it, is another one than `known`, or leads again.
+    /// Waits until this member's own leadership differs from `known`.
     pub async fn reign_changed(&self, known: Option<Reign>) {
         let mut metrics = self.0.raft.metrics();
         while self.reign() == known {
@@ -337,13 +352,13 @@ impl Group {
         self.0.raft.metrics().borrow().current_term
     }
 
-    /// Address of the leader as far as known, else empty.
+    /// The leader's address, or an empty string if it is unknown.
     #[must_use]
     pub fn leader_address(&self) -> String {
         self.leader().and_then(|leader| self.address_of(leader)).unwrap_or_default()
     }
 
-    /// Address of a member as far as known.
+    /// The address of a member, if it is known.
     #[must_use]
     pub fn address_of(&self, node: NodeId) -> Option<String> {
         let metrics = self.0.raft.metrics();
@@ -351,12 +366,12 @@ impl Group {
         self.0.book.get(node.0).or(at_joining)
     }
 
-    /// Notes that a member said where it is.
+    /// Notes the address that a member has reported for itself.
     pub fn learn_address(&self, node: NodeId, address: &str) {
         self.0.book.set(node.0, address);
     }
 
-    /// Whether this member leads or has heard a leader in the last `within`.
+    /// Whether this member leads, or has heard a leader within `within`.
     #[must_use]
     pub fn is_current(&self, within: Duration) -> bool {
         let heard = *self.0.heard_leader.lock().unwrap_or_else(PoisonError::into_inner);
@@ -382,39 +397,46 @@ impl Group {
         self.0.raft.metrics().borrow().last_log_index.unwrap_or(0)
     }
 
-    /// Adds a member that gets the log and does not vote.
+    /// Adds a member that receives the log but does not vote.
     pub async fn add_learner(&self, node: NodeId, address: &str) -> Result<(), Failure> {
         let added = self.0.raft.add_learner(node.0, BasicNode::new(address), false).await;
         added.map(|_| ()).map_err(|error| Failure::Unavailable(error.to_string()))
     }
 
-    /// Makes these members, and no others, vote. Who voted and does not any more stays as a learner.
+    /// Makes exactly these members voters. A former voter stays as a learner.
     pub async fn set_voters(&self, voters: BTreeSet<u64>) -> Result<(), Failure> {
         let changed = self.0.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), true).await;
         changed.map(|_| ()).map_err(|error| Failure::Unavailable(error.to_string()))
     }
 
-    /// Takes a learner out.
+    /// Removes a learner from the group.
     pub async fn remove_learner(&self, node: NodeId) -> Result<(), Failure> {
         let nodes = BTreeSet::from([node.0]);
         let removed = self.0.raft.change_membership(ChangeMembers::RemoveNodes(nodes), true).await;
         removed.map(|_| ()).map_err(|error| Failure::Unavailable(error.to_string()))
     }
 
-    /// How long ago a quorum last answered this leader; `None` when it leads nobody.
+    /// Time since a quorum last answered this leader, at most as long as it has led. `None` when it leads no other
+    /// voters. Must be called regularly, since the beginning of a leadership is noticed here.
     #[must_use]
     pub fn quorum_silence(&self) -> Option<Duration> {
+        let led_for = self.led_for()?;
         let metrics = self.0.raft.metrics().borrow().clone();
-        let leads_others = metrics.state == ServerState::Leader && self.membership().voters.len() > 1;
-        metrics.millis_since_quorum_ack.filter(|_| leads_others).map(Duration::from_millis)
+        // A leader that never had an answer has no time for it.
+        let answered = metrics.millis_since_quorum_ack.map(Duration::from_millis);
+        (self.membership().voters.len() > 1).then(|| answered.unwrap_or(led_for).min(led_for))
     }
 
-    /// A leader without heartbeats is replaced by those who can hear one another.
-    pub fn set_heartbeats(&self, enabled: bool) {
-        self.0.raft.runtime_config().heartbeat(enabled);
+    fn led_for(&self) -> Option<Duration> {
+        let mut in_office = self.0.in_office.lock().unwrap_or_else(PoisonError::into_inner);
+        let reign = self.reign();
+        if in_office.map(|(known, _)| known) != reign {
+            *in_office = reign.map(|reign| (reign, Instant::now()));
+        }
+        in_office.map(|(_, since)| since.elapsed())
     }
 
-    /// Answers a message of another member.
+    /// Handles a message of another member.
     pub async fn handle(&self, request: wire::RaftRequest) -> Result<wire::RaftResponse, Refusal> {
         if request.wire_version != WIRE_VERSION {
             let message = format!("wire version {} is spoken here, not {}", WIRE_VERSION, request.wire_version);
@@ -438,7 +460,8 @@ impl Group {
         Ok(wire::RaftResponse { body: answer.body })
     }
 
-    /// R3: of two processes that claim to be one member, the wrong one neither votes nor is voted for.
+    /// Checks the starts of sender and target. Two processes may claim to be the same member; the wrong one may neither
+    /// vote nor get votes (R3).
     fn judge(&self, envelope: &EnvelopeMessage) -> Result<(), Refusal> {
         let start = envelope.start.clone().map(Start::from);
         if let Some(objection) = start.and_then(|start| self.objection(&start)) {
@@ -453,23 +476,23 @@ impl Group {
         }
     }
 
-    /// Why the process of that start must not act, as far as this member knows.
+    /// Why the process of this start must not act, as far as this member knows.
     #[must_use]
     pub fn objection(&self, start: &Start) -> Option<String> {
         self.read(|state| state.catalog.objection(start))
     }
 
-    /// This process must not act for its member any more.
+    /// Notes that this process must no longer act for its member.
     pub fn expel(&self, reason: String) {
         self.0.expelled.note(reason);
     }
 
-    /// An answer of another member that may say so.
+    /// Notes another member's answer, which may be an objection to this process.
     pub fn note_answer(&self, status: &tonic::Status) {
         self.0.expelled.note_answer(status);
     }
 
-    /// Waits until this member cannot go on: its files failed, or it must not act any more.
+    /// Waits until this member cannot continue: its files have failed, or it was expelled.
     pub async fn failed(&self) -> MetaError {
         tokio::select! {
             error = self.stopped() => error,
@@ -477,7 +500,7 @@ impl Group {
         }
     }
 
-    /// Waits until this process must not act for its member any more. Its own catalog may say so, too.
+    /// Waits until this process must no longer act for its member. Another member may say so, or its own catalog.
     async fn expelled(&self) -> String {
         let (mut expelled, mut progress) = (self.0.expelled.subscribe(), self.progress());
         loop {
@@ -491,7 +514,7 @@ impl Group {
                 changed = progress.changed() => changed,
             };
             if changed.is_err() {
-                // It stops for another reason.
+                // The member is stopping for another reason.
                 std::future::pending::<()>().await;
             }
         }
@@ -510,29 +533,29 @@ impl Group {
         }
     }
 
-    /// Whether this member's disk is full: it takes what the group itself needs, and nothing else.
+    /// Whether this member's disk is full. It then accepts only entries that the group itself needs.
     #[must_use]
     pub fn is_short_of_space(&self) -> bool {
         self.0.store.is_short_of_space(0)
     }
 
-    /// The same, were an entry of `bytes` to be taken.
+    /// Whether the disk is full, or would be after an entry of `bytes`.
     #[must_use]
     pub fn is_short_of_space_for(&self, bytes: usize) -> bool {
         self.0.store.is_short_of_space(bytes)
     }
 
-    /// Stops, and closes the files.
+    /// Stops the member and closes its files.
     pub async fn shutdown(&self) {
         self.0.store.stop_waiting();
-        // It fails only when it has stopped already.
+        // An error means that Raft has already stopped.
         let _ = self.0.raft.shutdown().await;
         self.0.store.close().await;
     }
 
-    /// Makes an image now.
+    /// Starts to make an image.
     pub async fn make_image(&self) {
-        // A member that stops makes none.
+        // Triggering a snapshot fails only if the member is stopping.
         let _ = self.0.raft.trigger().snapshot().await;
     }
 }
@@ -554,8 +577,9 @@ fn config(options: &GroupOptions) -> Result<Config, MetaError> {
     config.validate().map_err(|error| MetaError::Stopped(error.to_string()))
 }
 
-/// A process does not go on with the reign of the one before it. openraft would restore it, without asking anybody: a
-/// member that was removed, or whose peers have moved, would believe to lead and look for nobody.
+/// Gives up a leadership that the previous process of this member had. openraft would restore it without asking any
+/// other member. A member that was removed, or whose peers have moved, would then believe that it leads, and would not
+/// look for the others.
 async fn resign(store: &LogStore, node: NodeId) -> Result<(), MetaError> {
     match store.vote() {
         Some(vote) if vote.committed && vote.node == node.0 => {

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::LocalMember;
-use meridian_proto::catalog::{NodeRole, NodeState};
+use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::{Command, JoinNode, Reply};
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::wire::meta_server::Meta;
@@ -27,20 +27,23 @@ use crate::log::COMMAND_BYTES_MAX;
 use crate::oracle::Timestamps;
 use crate::raft::{Failure, Group};
 
-/// Longest wait for a quorum to take a proposal; the proposer then asks again, under the same identity.
+/// Longest wait for a quorum to accept a proposal. The proposer then repeats it under the same identity.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Longest wait for an access node to be out of the group; its caller then asks again.
+/// Longest wait for an access node to leave the group. The caller then asks again.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(10);
-/// Answers to heartbeats that a node has not taken yet.
+/// Longest wait for a data node to become live before new chunks are refused. It is shorter than a client's timeout for
+/// an answer.
+const DATA_NODE_WAIT: Duration = Duration::from_secs(5);
+/// Answers to heartbeats that are queued for a node.
 const ORDERS_WAITING_MAX: usize = 4;
 
-/// Where this member stands in its life.
+/// The phase of this member's life.
 #[derive(Clone)]
 pub enum Phase {
-    /// For `cluster init`, or for a cluster that lets it in.
+    /// Waits for `cluster init`, or for a cluster to accept the member.
     Waiting,
     Running(Running),
-    /// It cannot go on; why.
+    /// The member cannot continue, for this reason.
     Failed(String),
 }
 
@@ -50,11 +53,11 @@ pub struct Running {
     pub group: Group,
     pub timestamps: Timestamps,
     pub observed: Arc<Observed>,
-    /// The cluster knows of this start of the process.
+    /// Whether the cluster knows of this start of the process.
     pub is_announced: bool,
 }
 
-/// Makes the cluster here; answered with its name and this node's.
+/// A request to create the cluster here. The answer names the cluster and this node.
 pub struct InitRequest {
     pub replication_factor: u32,
     pub answer: oneshot::Sender<Result<(ClusterId, NodeId), Refusal>>,
@@ -195,6 +198,9 @@ impl Running {
     async fn propose(&self, proposal: &Proposal) -> Result<wire::ProposeResponse, Refusal> {
         use wire::propose_response::Outcome;
         self.check_space(&proposal.command)?;
+        if matches!(proposal.command, Command::AllocateChunks { .. }) {
+            self.wait_for_data_node().await;
+        }
         let proposed = tokio::time::timeout(PROPOSE_TIMEOUT, self.group.propose(proposal)).await;
         match proposed {
             Ok(Ok((answer, _))) => {
@@ -205,18 +211,30 @@ impl Running {
                 Ok(wire::ProposeResponse { outcome: Some(outcome), version: answer.version.0 })
             }
             Ok(Err(Failure::NotLeader(leader))) => Ok(propose_elsewhere(leader)),
-            // R25: the log may hold it. The proposer asks again, under the same identity.
+            // R25: the log may have the proposal. The proposer repeats it under the same identity.
             Ok(Err(Failure::Unavailable(reason))) => Err(Refusal::OutcomeUnknown(reason)),
             Err(_) => Err(Refusal::OutcomeUnknown("no quorum took the proposal in time".to_owned())),
         }
     }
 
-    /// On a full disk the log takes what keeps the cluster going, and what frees space.
+    /// Waits for a live data node. Right after a start the data nodes are in the catalog, but have not sent heartbeats
+    /// yet.
+    async fn wait_for_data_node(&self) {
+        let lives = |node: &Arc<Node>| node.role == NodeRole::Data && node.state == NodeState::Live;
+        let mut progress = self.group.progress();
+        let one_lives = progress
+            .wait_for(|_| self.group.reign().is_none() || self.group.read(|state| state.catalog.nodes().any(lives)));
+        // After a timeout the catalog refuses the command with a reason.
+        let _ = tokio::time::timeout(DATA_NODE_WAIT, one_lives).await;
+    }
+
+    /// Checks the disk before a command is proposed. A full disk accepts only commands that keep the cluster running or
+    /// free space.
     fn check_space(&self, command: &Command) -> Result<(), Refusal> {
         if !takes_space(command) || self.group.reign().is_none() {
             return Ok(());
         }
-        // An entry that is longer than the reserve would make the group wait for space.
+        // An entry larger than the reserve would make the whole group wait for space.
         let bytes = wire::Command::from(command.clone()).encoded_len();
         if !self.group.is_short_of_space_for(bytes) {
             return Ok(());
@@ -225,7 +243,7 @@ impl Running {
         Err(Refusal::DiskFull(format!("the disk of the meta leader at {address} is full")))
     }
 
-    /// Proposes a command of this service; the address of the leader when that is another member.
+    /// Proposes a command of this service. If another member leads, returns its address.
     async fn command(&self, command: Command) -> Result<Result<Reply, String>, Refusal> {
         self.check_space(&command)?;
         let proposal = Proposal { producer: ProducerId(0), sequence: Sequence(0), command };
@@ -266,8 +284,8 @@ impl Running {
         Ok(wire::JoinResponse { cluster_id: cluster, node: node.0, access_nodes, ..Default::default() })
     }
 
-    /// Confirms that this member leads and has applied all that was committed: a leader that has just taken office after
-    /// a restart may know less of the catalog than it has promised. The leader's address when that is another member.
+    /// Confirms that this member leads and has applied all committed entries. A leader that was elected after a restart
+    /// may otherwise lag behind its earlier answers. If another member leads, returns its address.
     async fn catch_up(&self) -> Result<Option<String>, Refusal> {
         let confirmed = async {
             let confirmed = self.group.confirm().await?;
@@ -281,8 +299,8 @@ impl Running {
         }
     }
 
-    /// A node that was a member comes back as itself or not at all. Asked before it counts its start: a folder that does
-    /// not belong to it stays as it is.
+    /// Checks a node that was a member before. It must come back as the same node. This is asked before the node counts
+    /// its start, so that a folder of another node stays unchanged.
     fn check_returning(&self, id: NodeId, join: &JoinNode, incarnation: Incarnation) -> Result<NodeId, Refusal> {
         let Some(known) = self.group.read(|state| state.catalog.node(id).cloned()) else {
             return Err(Refusal::catalog("42704", format!("node {id} was removed from the cluster")));
@@ -299,7 +317,7 @@ impl Running {
         Err(Refusal::catalog("55000", message))
     }
 
-    /// Takes a node out; the leader's address when that is another member.
+    /// Removes a node from the cluster. If another member leads, returns its address.
     async fn leave(&self, node: NodeId) -> Result<Option<String>, Refusal> {
         if let Some(leader) = self.catch_up().await? {
             return Ok(Some(leader));
@@ -310,7 +328,7 @@ impl Running {
             (known, catalog.gave_node_id(node), catalog.access_nodes().count())
         });
         let command = match known {
-            // A repeated call finds it done.
+            // The node was removed by an earlier attempt of the same call.
             None if was_known => return Ok(None),
             None => return Err(Refusal::catalog("42704", format!("node {node} does not exist"))),
             Some(NodeRole::Data) => Command::RemoveNode { node },
@@ -325,7 +343,7 @@ impl Running {
         }
     }
 
-    /// The leader's own loop takes the node out of the group, then out of the catalog.
+    /// Waits until the leader's background task has removed the node from the group and from the catalog.
     async fn wait_gone(&self, node: NodeId) -> Result<Option<String>, Refusal> {
         let mut progress = self.group.progress();
         let reign = self.group.reign();
@@ -333,7 +351,7 @@ impl Running {
             while self.group.read(|state| state.catalog.node(node).is_some()) {
                 tokio::select! {
                     changed = progress.changed() => if changed.is_err() { break },
-                    // It was the leader itself that had to go.
+                    // The node to be removed was the leader itself.
                     () = self.group.reign_changed(reign) => return Some(self.group.leader_address()),
                 }
             }
@@ -343,7 +361,7 @@ impl Running {
         tokio::time::timeout(LEAVE_TIMEOUT, gone).await.map_err(late)
     }
 
-    /// Notes a node's heartbeats and answers each, while this member leads.
+    /// Receives a node's heartbeats and answers each of them, while this member leads.
     async fn follow_reports(
         self,
         mut reports: Streaming<wire::NodeReport>,
@@ -351,14 +369,14 @@ impl Running {
     ) {
         while let Some(Ok(report)) = reports.next().await {
             if let Err(refusal) = self.judge(&report) {
-                // As below.
+                // Sending fails if the node is gone.
                 let _ = orders.send(Err(refusal.into())).await;
                 return;
             }
             if self.group.reign().is_none() {
                 let leader = self.group.leader_address();
                 let refusal = Refusal::Unavailable(format!("the meta leader is at \"{leader}\""));
-                // A node that has gone needs no answer.
+                // Sending fails if the node is gone.
                 let _ = orders.send(Err(refusal.into())).await;
                 return;
             }
@@ -371,14 +389,15 @@ impl Running {
         }
     }
 
-    /// Whether the sender of a report is who it says. By what it knows of this member, that may be the one that is not.
+    /// Checks that the report comes from the node's current process. The report also names the last start of this
+    /// member that its sender heard of. If that is not ours, this process is the stale one and ends.
     fn judge(&self, report: &wire::NodeReport) -> Result<(), Refusal> {
         let cluster = self.group.cluster().to_string();
         if report.cluster_id.is_empty() {
             return Ok(());
         }
         if report.cluster_id != cluster {
-            // No objection: at the address of the sender's leader there is another cluster now.
+            // The report is no reason to object to the node: its leader's address now belongs to another cluster.
             return Err(Refusal::Protocol("the report is from another cluster".to_owned()));
         }
         let start = Start {
@@ -397,7 +416,7 @@ impl Running {
         Ok(())
     }
 
-    /// What is known here against the start that an access node tells of itself.
+    /// The objection to the start that an access node reports for itself, if there is one.
     fn object_to(&self, request: wire::StatusRequest) -> Option<String> {
         let (cluster_id, stage) = (request.cluster_id.clone(), request.stage());
         let start = Start::from(request.start?);
@@ -407,7 +426,8 @@ impl Running {
         self.group.objection(&start).or_else(|| self.meet(&start, stage))
     }
 
-    /// Two processes of one node meet: the one that has come further goes on, the other one ends.
+    /// Decides between two processes that run as the same node. The one in the later stage continues and the other
+    /// ends.
     fn meet(&self, other: &Start, stage: wire::StartStage) -> Option<String> {
         let own = self.group.own_start();
         if other.node != own.node || other.mark == own.mark {
@@ -472,14 +492,24 @@ impl Running {
     }
 }
 
-/// Whether a command makes something new.
+/// Whether a command creates something new and so needs space.
 fn takes_space(command: &Command) -> bool {
     match command {
         Command::CreateTable(_)
+        | Command::AlterTable { .. }
         | Command::CreateHypertable(_)
         | Command::SetCompression(_)
+        | Command::ChangeDimensions(_)
         | Command::AllocateChunks { .. }
         | Command::JoinNode(_)
+        | Command::CreateObject { .. }
+        | Command::AlterObject(_)
+        | Command::AdvanceSequence { .. }
+        | Command::CreateRole(_)
+        | Command::AlterRole(_)
+        | Command::ChangeAccess { .. }
+        | Command::CreateJob(_)
+        | Command::AlterJob(_)
         | Command::SetSetting { .. } => true,
         Command::Batch(commands) => commands.iter().any(takes_space),
         Command::DropTable { .. }
@@ -487,6 +517,15 @@ fn takes_space(command: &Command) -> bool {
         | Command::SetNodeState { .. }
         | Command::RemoveNode { .. }
         | Command::ReopenChunk { .. }
+        | Command::DropObject { .. }
+        | Command::DropRole { .. }
+        | Command::DropChunks { .. }
+        | Command::ForgetChunks { .. }
+        // Jobs go on when a disk is full, since retention frees space.
+        | Command::AllocateJob
+        | Command::DropJob { .. }
+        | Command::StartJob { .. }
+        | Command::FinishJob { .. }
         | Command::AllocateProducer
         | Command::ExtendOracle { .. } => false,
     }

@@ -1,4 +1,5 @@
-//! What fuzzing starts from and what it has found, once more: nothing may come of it but values, refusals and errors.
+//! Replays the corpus of the fuzz targets: their seeds and their findings. The only possible results are values,
+//! refusals and errors.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -39,6 +40,7 @@ fn commands() -> Vec<Command> {
             name: table.clone(),
             columns,
             if_not_exists: false,
+            ..Default::default()
         }),
         Command::CreateHypertable(CreateHypertable {
             namespace: namespace.clone(),
@@ -102,7 +104,7 @@ fn entries_images_and_proposals_are_read_or_refused() {
     let mut count = 0;
     for file in std::fs::read_dir(corpus()).unwrap() {
         let path = file.unwrap().path();
-        // Named before it is run: a panic shows which one it was.
+        // Printed before the run, so that a panic can be assigned to its file.
         println!("{}", path.display());
         meta_arbitrary(&std::fs::read(path).unwrap());
         count += 1;

@@ -1,5 +1,5 @@
-//! Members of one group in one process, over real loopback connections: elections, timestamps, joining and leaving,
-//! restarts, moves, and what a folder that is not right is answered with.
+//! Members of one group in one process, connected over loopback: elections, timestamps, joining and leaving, restarts,
+//! changed addresses, and folders that must be refused.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -21,14 +21,14 @@ use tokio::task::JoinHandle;
 use tokio::time::Instant;
 use tokio_stream::wrappers::{ReceiverStream, TcpListenerStream};
 
-/// Far longer than anything takes: a test that reaches it has failed.
+/// Timeout far above the duration of any step. Reaching it fails the test.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn deadline() -> Instant {
     Instant::now() + PATIENCE
 }
 
-/// An access node with a folder and a port of its own, started or not.
+/// An access node with its own folder and port. It may be running or not.
 struct AccessNode {
     folder: TempDir,
     address: String,
@@ -44,7 +44,8 @@ struct Started {
     server: JoinHandle<()>,
 }
 
-/// A port that is free now. The listener is dropped: the node binds it again when it starts.
+/// The address of a port that is free at the moment. The listener is dropped, and the node binds the port when it
+/// starts.
 async fn free_address() -> String {
     let listener = TcpListener::bind(SocketAddr::from(([127, 0, 0, 1], 0))).await.unwrap();
     listener.local_addr().unwrap().to_string()
@@ -88,7 +89,7 @@ impl AccessNode {
         let Started { member, stop, server } = self.started.take().unwrap();
         member.shutdown().await;
         drop(stop);
-        // Connections of others may stay open; their requests find no member any more.
+        // Connections of other nodes may stay open, but their requests no longer reach a member.
         let abort = server.abort_handle();
         if tokio::time::timeout(Duration::from_secs(2), server).await.is_err() {
             abort.abort();
@@ -113,7 +114,7 @@ impl AccessNode {
     }
 }
 
-/// Waits until something holds.
+/// Waits until a condition holds.
 async fn until<F: Future<Output = bool>>(what: &str, mut holds: impl FnMut() -> F) {
     let deadline = deadline();
     while !holds().await {
@@ -128,7 +129,7 @@ struct Lab {
 }
 
 impl Lab {
-    /// Nodes that wait, of which the first is told to begin the cluster.
+    /// Starts `count` nodes and lets the first one create the cluster.
     async fn new(count: usize) -> Self {
         let mut nodes = Vec::new();
         for _ in 0..count {
@@ -149,7 +150,7 @@ impl Lab {
         lab
     }
 
-    /// Tells every node where all are.
+    /// Gives every node the addresses of all nodes.
     fn introduce(&mut self) {
         let addresses = self.addresses();
         self.nodes.iter_mut().for_each(|node| node.peers.clone_from(&addresses));
@@ -191,7 +192,7 @@ impl Lab {
         .await;
     }
 
-    /// Waits until all started nodes have applied the same.
+    /// Waits until all running nodes have applied the same entries.
     async fn wait_equal(&self) {
         until("equal members", || async {
             let mut applied = Vec::new();
@@ -203,7 +204,7 @@ impl Lab {
         .await;
     }
 
-    /// The catalog as one node tells it.
+    /// The catalog as seen by one node.
     async fn view(&self, node: usize) -> wire::CatalogDelta {
         let mut stream = self.raw(node).watch(wire::WatchRequest { after: 0 }).await.unwrap().into_inner();
         tokio::time::timeout(PATIENCE, stream.message()).await.expect("in time").unwrap().unwrap()
@@ -230,6 +231,7 @@ fn create_table(name: &str) -> Command {
         name: name.into(),
         columns: vec![column],
         if_not_exists: false,
+        ..Default::default()
     })
 }
 
@@ -282,12 +284,12 @@ async fn three_members_agree_whoever_is_asked() {
     let views = [lab.view(0).await, lab.view(1).await, lab.view(2).await];
     assert!(views.iter().all(|view| *view == views[0]));
     assert!((0..3).all(|number| has_table(&views[0], &format!("t{number}"))));
-    // A second `cluster init` is refused, wherever.
+    // A second `cluster init` is refused by every node.
     let refused = lab.raw(1).init_cluster(wire::InitClusterRequest { replication_factor: 1 }).await.unwrap_err();
     assert_eq!(Refusal::from_status(refused).sqlstate(), "55000");
 }
 
-/// Statements ask for timestamps without pause, through every member, while leaders stop.
+/// Asks all members for timestamps continuously, as statements do, while leaders are stopped.
 struct TimestampWatch {
     /// The greatest timestamp and version answered so far.
     answered: Arc<AtomicU64>,
@@ -320,14 +322,14 @@ impl TimestampWatch {
         watch
     }
 
-    /// Waits for some more answers.
+    /// Waits for some further answers. Returns the time that they took.
     async fn go_on(&self) -> Duration {
         let (begun, before) = (Instant::now(), self.count.load(Ordering::SeqCst));
         until("timestamps", || async { self.count.load(Ordering::SeqCst) > before + 20 }).await;
         begun.elapsed()
     }
 
-    /// All timestamps that callers got, each once.
+    /// Stops the watch, and checks that no timestamp was answered twice.
     async fn finish(self) {
         self.stop.store(true, Ordering::SeqCst);
         let mut all = Vec::new();
@@ -430,7 +432,7 @@ async fn a_fourth_member_learns_and_votes_when_a_voter_has_left() {
     lab.wait_equal().await;
     assert!(has_table(&lab.view(3).await, "cpu"), "a learner has the catalog");
 
-    // The leader itself leaves: the hardest case.
+    // The leader itself is removed, which is the hardest case.
     let leader = lab.wait_leader().await;
     let leaving = lab.nodes[leader].status().await.node;
     client.leave(leaving, deadline()).await.unwrap();
@@ -446,11 +448,11 @@ async fn a_fourth_member_learns_and_votes_when_a_voter_has_left() {
     let status = lab.nodes[now_leading].status().await;
     assert!(status.members.iter().all(|member| member.node != leaving && member.voter));
     assert!(status.nodes.iter().all(|node| node.node.as_ref().unwrap().id != leaving));
-    // A repeated call finds it done; a node that never was is an error.
+    // Removing a node again succeeds, but removing a node that never existed fails.
     client.leave(leaving, deadline()).await.unwrap();
     assert_eq!(client.leave(99, deadline()).await.unwrap_err().sqlstate(), "42704");
 
-    // Who has left does not come back.
+    // A removed node cannot start again.
     let error = Member::start(lab.nodes[leader].options()).await.err().expect("a removed node");
     assert!(error.to_string().contains("was removed from the cluster"), "{error}");
 }
@@ -568,7 +570,7 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
     let reported = status.nodes.iter().find(|node| node.node.as_ref().unwrap().id == id.0).unwrap();
     assert_eq!((reported.disk_free_bytes, reported.disk_used_bytes), (7, 3));
 
-    // It comes back as itself; another one under its name does not.
+    // The node can join again as itself. Another node with its name cannot.
     let cluster_id = status.cluster_id;
     let back = wire::JoinRequest { cluster_id, node_id: id.0, incarnation: 1, ..request.clone() };
     assert_eq!(client.join(back.clone(), deadline()).await.unwrap().node, id.0);
@@ -611,7 +613,7 @@ async fn bad_requests_are_refused_and_others_unaffected() {
     lab.client().propose(create_table("cpu"), deadline()).await.unwrap();
 }
 
-/// A folder with a cluster of one member in it, stopped.
+/// The folder of a stopped member that was the only one in its cluster.
 async fn stopped_member() -> AccessNode {
     let mut node = AccessNode::new(Bootstrap::Init { replication_factor: 1 }).await;
     node.start().await;
@@ -662,11 +664,11 @@ async fn a_folder_that_lost_a_file_is_refused() {
         let error = Member::start(node.options()).await.err().unwrap().to_string();
         assert!(error.contains(file), "{file}: {error}");
     }
-    // All of the log: the identity remembers that there was one.
+    // Even without any log files, the identity shows that there was a log.
     let node = stopped_member().await;
     std::fs::remove_file(node.folder.path().join("meta/vote")).unwrap();
     std::fs::remove_dir_all(node.folder.path().join("meta/log")).unwrap();
-    assert!(matches!(Member::start(node.options()).await.err(), Some(MetaError::Identity(_))));
+    assert!(matches!(Member::start(node.options()).await.err(), Some(MetaError::Lost { name: "vote", .. })));
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -676,7 +678,7 @@ async fn a_folder_in_use_and_a_folder_of_another_cluster_are_refused() {
     node.ready().await;
     assert!(matches!(Member::start(node.options()).await.err(), Some(MetaError::InUse(_))));
 
-    // Two clusters; a node of the second is told to go to the first.
+    // There are two clusters, and a node of the second one has a peer in the first.
     let mut lab = Lab::new(2).await;
     lab.stop_all().await;
     let stray = &mut lab.nodes[1];
@@ -686,7 +688,7 @@ async fn a_folder_in_use_and_a_folder_of_another_cluster_are_refused() {
     assert!(error.to_string().contains("of cluster"), "{error}");
     assert_eq!(std::fs::read(stray.folder.path().join("meta/identity")).unwrap(), identity, "no start is counted");
 
-    // A peer that comes up only after the start is met while it runs.
+    // If the peer starts later than the node, the node finds it while it is running.
     node.stop().await;
     stray.start().await;
     node.start().await;

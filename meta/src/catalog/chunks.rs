@@ -1,19 +1,19 @@
-//! Chunks: made when a writer first needs their cell.
+//! Chunks. A chunk is created when a writer first needs its cell.
 
 use std::collections::BTreeSet;
 
-use meridian_proto::catalog::{Cell, Chunk, ChunkState, NodeState, PlacementGroup, Table};
+use meridian_proto::catalog::{Cell, Chunk, ChunkState, NodeState, NounKey, PlacementGroup, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, Slot, TableId, TimeRange, TimeUs};
 
 use super::groups::is_rotating;
-use super::{Catalog, Outcome};
+use super::{Catalog, Outcome, chunk_cell};
 
-/// A number that most numbers of shards divide.
+/// Shard turns wrap at this number. Most numbers of shards divide it, so the rotation stays even.
 const SHARD_TURNS: i128 = 5040 << 10;
 
 impl Catalog {
-    /// Idempotent: cells that have a chunk keep it. All of the cells or none.
+    /// Creates chunks for all of the cells or for none. Idempotent: a cell keeps the chunk that it has.
     pub(super) fn allocate_chunks(&mut self, cells: &[Cell], takes_turns: bool) -> Outcome {
         let mut places = Vec::with_capacity(cells.len());
         for cell in cells {
@@ -26,7 +26,7 @@ impl Catalog {
             places.push((range, shard_turn, primary));
         }
         let chunks = cells.iter().zip(places).map(|(cell, (range, shard_turn, primary))| match primary {
-            // A cell that is named twice in one command was made by its first mention.
+            // If the command names a cell twice, the first mention has created the chunk.
             Some(primary) if !self.cells.contains_key(cell) => self.create_chunk(*cell, range, shard_turn, primary),
             _ => self.cells[cell],
         });
@@ -53,7 +53,7 @@ impl Catalog {
         id
     }
 
-    /// A seal holds for one epoch (R17): the next one has none.
+    /// Ends a seal by raising the chunk's epoch: a seal holds for one epoch only (R17).
     pub(super) fn reopen_chunk(&mut self, id: ChunkId, epoch: Epoch) -> Outcome {
         if let Some(chunk) = self.chunks.get(&id).filter(|chunk| chunk.epoch == epoch) {
             self.put_chunk(Chunk { epoch: epoch.next(), ..Chunk::clone(chunk) });
@@ -61,11 +61,34 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    /// The table's chunks must all be sealed in the epochs that they have now: then none of them holds a row.
+    /// Marks chunks as dropped. Those that are gone already are left out of the answer.
+    pub(super) fn drop_chunks(&mut self, table: TableId, chunks: &[ChunkId]) -> Outcome {
+        let mut dropped = Vec::with_capacity(chunks.len());
+        for id in chunks {
+            let Some(chunk) = self.chunks.get(id).filter(|chunk| chunk.table == table).cloned() else { continue };
+            self.cells.remove(&chunk_cell(&chunk));
+            self.chunks.remove(id);
+            self.put_chunk(Chunk { state: ChunkState::Dropping, ..Chunk::clone(&chunk) });
+            dropped.push(*id);
+        }
+        Ok(Reply::Chunks(dropped))
+    }
+
+    /// Removes chunks whose decisions are known to all participants. Their files may be deleted.
+    pub(super) fn forget_chunks(&mut self, chunks: &[ChunkId]) -> Outcome {
+        for id in chunks {
+            if self.dropping.remove(id).is_some() {
+                self.changed.insert(NounKey::Chunk(*id));
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Checks that all chunks of the table are sealed in their current epochs, and so have no rows.
     pub(super) fn check_sealed(&self, table: &Table, sealed: &[(ChunkId, Epoch)]) -> Result<(), Refusal> {
         let open = self.chunks_of(table.id).find(|chunk| !sealed.contains(&(chunk.id, chunk.epoch)));
         match open {
-            // R17: whoever looked at the rows looks again.
+            // R17: a chunk is new or its epoch has changed, so the caller must check for rows again.
             Some(chunk) => {
                 Err(Refusal::Conflict(format!("rows may have come into chunk {} of \"{}\"", chunk.id, table.name)))
             }
@@ -73,19 +96,19 @@ impl Catalog {
         }
     }
 
-    fn chunks_of(&self, table: TableId) -> impl Iterator<Item = &Chunk> {
+    pub(super) fn chunks_of(&self, table: TableId) -> impl Iterator<Item = &Chunk> {
         let first = Cell { table, slot: Slot(0), start: TimeUs::NEG_INFINITY };
         let cells = self.cells.range(first..).take_while(move |(cell, _)| cell.table == table);
         cells.map(|(_, chunk)| &*self.chunks[chunk])
     }
 
-    /// The cell's table and time range.
+    /// The cell's table and time range. Refuses a cell that does not fit the table.
     fn check_cell(&self, cell: Cell) -> Result<(&Table, TimeRange), Refusal> {
         let Some(table) = self.tables.get(&cell.table) else {
-            // It was there in the writer's view (R2).
+            // The table existed in the writer's view (R2).
             return Err(Refusal::Conflict(format!("table {} was dropped", cell.table)));
         };
-        // Likewise: in the writer's view it may have had no dimensions yet.
+        // The writer's view may be older than the table's dimensions.
         let group = &self.groups[&table.group];
         if cell.slot.0 as usize >= group.slots.len() {
             return Err(Refusal::Conflict(format!("table {} has no slot {}", cell.table, cell.slot)));
@@ -104,13 +127,14 @@ impl Catalog {
         if let Some(node) = wanted.iter().find(lives) {
             return Ok(*node);
         }
-        // The slot's nodes are down: writing goes on elsewhere, placement brings the slot together later.
+        // All nodes of the slot are down. Writing continues on another node; placement brings the slot's chunks
+        // together later.
         let counts = |node: NodeId| self.chunks.values().filter(|chunk| chunk.primary == node).count();
         let emptiest = self.live_data_nodes().min_by_key(|node| (counts(node.id), node.id));
         emptiest.map(|node| node.id).ok_or_else(|| Refusal::Unavailable("no data node is alive".to_owned()))
     }
 
-    /// Epochs of all chunks that a node leads go up by one, in one entry (R3).
+    /// Raises the epochs of all chunks that a node leads, in one entry (R3).
     pub(super) fn raise_epochs_of(&mut self, node: NodeId) {
         let led: BTreeSet<ChunkId> =
             self.chunks.values().filter(|chunk| chunk.primary == node).map(|chunk| chunk.id).collect();
@@ -125,14 +149,16 @@ impl Catalog {
 fn preferred_nodes(group: &PlacementGroup, table: &Table, cell: Cell) -> Vec<NodeId> {
     let mut nodes = group.slots[cell.slot.0 as usize].clone();
     if is_rotating(group) && !nodes.is_empty() {
-        // Intervals start on the nodes in turn, each table at another one.
+        // Successive intervals start on successive nodes. The group's id shifts the first node, so that tables differ
+        // in it.
         let turn = (interval_number(table, cell) + i128::from(group.id.0)).rem_euclid(nodes.len() as i128);
         nodes.rotate_left(turn as usize);
     }
     nodes
 }
 
-/// Without a space key intervals start on the shards in turn, too: once all nodes had theirs, on the next shard of each.
+/// The turn that picks the shard of a chunk. Without a space key, intervals rotate over the nodes first; after each
+/// round they move to the next shard of each node.
 fn shard_turn(group: &PlacementGroup, table: &Table, cell: Cell) -> u32 {
     if !is_rotating(group) {
         return 0;
@@ -141,7 +167,7 @@ fn shard_turn(group: &PlacementGroup, table: &Table, cell: Cell) -> u32 {
     (interval_number(table, cell) + i128::from(group.id.0)).div_euclid(nodes).rem_euclid(SHARD_TURNS) as u32
 }
 
-/// Which interval from the epoch on it is.
+/// Number of the cell's interval, counted from the epoch of time.
 fn interval_number(table: &Table, cell: Cell) -> i128 {
     let interval = table.hypertable().map_or(1, |hypertable| hypertable.chunk_interval_us);
     let number = if cell.start == TimeUs::NEG_INFINITY { 0 } else { cell.start.0.div_euclid(interval) };

@@ -1,4 +1,4 @@
-//! Compression settings of hypertables. Whether chunks are compressed is not known here: that is a fact of data nodes.
+//! Compression settings of hypertables. The catalog does not know which chunks are compressed; data nodes do.
 
 use meridian_proto::Refusal;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};

@@ -1,5 +1,5 @@
-//! Placement groups. Hypertables with the same hash dimensions, replication factor and nodes share one; every table
-//! without hash dimension has its own, so that small tables spread over nodes and shards.
+//! Placement groups. Hypertables with the same hash dimensions, replication factor and nodes share a group. A table
+//! without hash dimensions has its own, so that small tables are spread over nodes and shards.
 
 use std::collections::BTreeMap;
 
@@ -10,9 +10,10 @@ use super::Catalog;
 use super::hypertables::hash_class;
 use crate::placement::{Candidate, Placement, Problem, place};
 
-/// Start of the key of a group whose one slot lists every node, and whose chunks start on them in turn.
+/// Prefix of the key of a rotating group. Such a group has one slot, which lists every node; its chunks start on the
+/// nodes in turn.
 const ROTATING: &str = "time";
-/// What stands between the dimensions of a key and the nodes that the user chose.
+/// Separator in a key between the dimensions and the nodes that the user chose.
 const PINNED: &str = " on ";
 
 impl Catalog {
@@ -58,7 +59,8 @@ impl Catalog {
         }
     }
 
-    /// After data nodes came or went: groups without chunks are placed anew, others only where they lost a node.
+    /// Places groups again after data nodes were added or removed. Groups without chunks are placed from scratch,
+    /// others only where they lost a node.
     pub(super) fn replace_groups(&mut self) {
         let groups: Vec<GroupId> = self.groups.keys().copied().collect();
         let in_use: Vec<GroupId> =
@@ -81,7 +83,7 @@ impl Catalog {
         if is_rotating(group) {
             return vec![eligible.iter().map(|node| node.id).collect()];
         }
-        // A node that is down now keeps what it has, but is given nothing while others live.
+        // A node that is down keeps its slots. It gets no new ones while other nodes are alive.
         let holds = |node: &Node| group.slots.iter().any(|slot| slot.contains(&node.id));
         let nobody_lives = eligible.iter().all(|node| node.state != NodeState::Live);
         let loads = self.slots_per_node(group.id);
@@ -98,7 +100,7 @@ impl Catalog {
         place(&Problem { candidates, slot_count: group.slots.len(), copies, may_move }, &group.slots)
     }
 
-    /// Slots that each node leads in groups other than `except`.
+    /// Number of slots that each node leads in groups other than `except`.
     fn slots_per_node(&self, except: GroupId) -> BTreeMap<NodeId, u64> {
         let mut counts = BTreeMap::new();
         for group in self.groups.values().filter(|group| group.id != except && !is_rotating(group)) {
@@ -118,12 +120,12 @@ impl Catalog {
     }
 }
 
-/// Whether the one slot of a group lists all its nodes, whose turn goes by the interval.
+/// Whether the group has a single slot with all its nodes, over which its intervals rotate.
 pub(super) fn is_rotating(group: &PlacementGroup) -> bool {
     group.key.starts_with(ROTATING)
 }
 
-/// For `hash(text:4, int:16) on 3,4`: two dimensions, kept on nodes 3 and 4.
+/// The key of a group. Example: `hash(text:4, int:16) on 3,4` has two dimensions and lies on nodes 3 and 4.
 fn group_key(table: &Table, hypertable: &Hypertable, pinned: &[NodeId]) -> String {
     let dimension = |column, cells| {
         let class = table.schema.column(column).and_then(|column| hash_class(&column.sql_type)).unwrap_or("none");
@@ -144,7 +146,7 @@ fn group_key(table: &Table, hypertable: &Hypertable, pinned: &[NodeId]) -> Strin
 }
 
 /// The nodes that the user chose, or `None` for all.
-fn pinned_nodes(key: &str) -> Option<Vec<NodeId>> {
+pub(super) fn pinned_nodes(key: &str) -> Option<Vec<NodeId>> {
     let (_, nodes) = key.split_once(PINNED)?;
     Some(nodes.split(',').filter_map(|node| node.parse().ok().map(NodeId)).collect())
 }

@@ -1,4 +1,4 @@
-//! What changed at each of the last versions, so that a view that is a little behind is sent only that.
+//! The changes of the last catalog versions. A view that is only a little behind gets just these.
 
 use std::collections::{BTreeSet, VecDeque};
 
@@ -7,26 +7,26 @@ use meridian_proto::catalog::{CatalogDelta, NounKey};
 
 use super::Catalog;
 
-/// Changed keys that are remembered. 100,000 x about 40 bytes = 4 MB.
+/// Most changed keys that are kept. 100,000 x about 40 bytes = 4 MB.
 const KEYS_MAX: usize = 100_000;
 
-/// In memory only: a member that starts has none and sends whole catalogs at first.
+/// The history, in memory only. A member that has just started has none, and sends whole catalogs at first.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// Changes after this version are all remembered.
+    /// Version after which all changes are known.
     known_after: CatalogVersion,
     steps: VecDeque<(CatalogVersion, Vec<NounKey>)>,
     key_count: usize,
 }
 
 impl History {
-    /// Nothing is known of how the catalog came to `version`.
+    /// An empty history that begins at `version`.
     #[must_use]
     pub fn starting_at(version: CatalogVersion) -> Self {
         Self { known_after: version, ..Self::default() }
     }
 
-    /// Notes what changed at `version`.
+    /// Adds the changes of `version`.
     pub fn record(&mut self, version: CatalogVersion, keys: Vec<NounKey>) {
         self.key_count += keys.len();
         self.steps.push_back((version, keys));
@@ -38,7 +38,7 @@ impl History {
         }
     }
 
-    /// The way from version `after` to the newest; a whole catalog where memory does not reach back.
+    /// The changes from version `after` to the newest. If the history does not reach back that far, the whole catalog.
     #[must_use]
     pub fn delta(&self, catalog: &Catalog, after: CatalogVersion) -> CatalogDelta {
         if after == CatalogVersion(0) || after < self.known_after || after > catalog.version() {

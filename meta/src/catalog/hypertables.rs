@@ -1,4 +1,4 @@
-//! Hypertables: a reference table without rows is given dimensions.
+//! Hypertables. An empty reference table becomes one when it gets dimensions.
 
 use std::sync::Arc;
 
@@ -7,16 +7,17 @@ use meridian_proto::command::{CreateHypertable, Reply};
 use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, NodeId, Refusal, SchemaVersion, SqlType};
 
+use super::constraints::check_key_of_dimensions;
 use super::settings::REPLICATION_FACTOR_DEFAULT;
 use super::{Catalog, Outcome};
 
-/// Fewest slots of a hypertable with a hash dimension, unless the user says.
+/// Fewest slots of a hypertable with a hash dimension, unless the user chooses a number.
 const SLOTS_MIN: u32 = 16;
-/// Slots per shard of the cluster at creation: enough to move some when it grows.
+/// Slots per shard of the cluster when the table is created. With several, some can move when the cluster grows.
 const SLOTS_PER_SHARD: u32 = 4;
 /// TimescaleDB's limit of partitions of a dimension, and of a replication factor (`PG_INT16_MAX`).
 const INT16_MAX: u32 = 32_767;
-/// Most cells that several dimensions may have together: what a group's list of slots stays handy with.
+/// Most cells of all dimensions together. It keeps a group's list of slots small.
 const SLOTS_MAX: u32 = 65_536;
 
 impl Catalog {
@@ -34,20 +35,30 @@ impl Catalog {
         }
         let time = column(&table, &create.time_column)?.clone();
         let chunk_interval_us = chunk_interval(&time, create.chunk_interval_us)?;
-        let space = self.space_dimensions(&table, &create, time.id)?;
+        let space = self.space_dimensions(&table, &create.space, time.id)?;
         let pinned = self.chosen_data_nodes(&create.data_nodes)?;
         let replication_factor = self.replication_factor(&create, &pinned)?;
+        check_keys(&table, time.id, &space)?;
+        self.check_no_reference_to(&table)?;
         self.check_sealed(&table, &create.sealed)?;
 
-        // Nothing is refused from here on.
+        // The command cannot be refused from here on.
         self.counters.hypertable += 1;
         let id_given = self.counters.hypertable;
-        let hypertable = Hypertable { id: id_given, time_column: time.id, chunk_interval_us, space, compression: None };
+        let hypertable = Hypertable {
+            id: id_given,
+            time_column: time.id,
+            chunk_interval_us,
+            past_intervals: vec![],
+            space,
+            compression: None,
+        };
         self.turn_into_hypertable(&table, hypertable, replication_factor, &pinned);
         Ok(Reply::Hypertable { id: id_given, table: id, created: true })
     }
 
-    fn turn_into_hypertable(
+    /// Gives a table dimensions. Its chunks have no rows, and are dropped.
+    pub(super) fn turn_into_hypertable(
         &mut self,
         table: &Table,
         hypertable: Hypertable,
@@ -58,11 +69,12 @@ impl Catalog {
         for column in &mut schema.columns {
             column.not_null |= column.id == hypertable.time_column;
         }
-        // A writer that still takes it for a reference table is refused by its schema version (R18), and before its node
-        // knows of that, by the seal (R17).
+        // A writer with the old definition is refused by its schema version (R18). Until the data nodes know the new
+        // version, the seal refuses it (R17).
         schema.version = SchemaVersion(schema.version.0 + 1);
         self.drop_chunks_of(table.id);
-        // Its old group goes first: what it led must not count against its node when the new slots are placed.
+        // The old group is removed first. Otherwise its slots would count as load of their node when the new slots are
+        // placed.
         if self.tables.values().all(|other| other.id == table.id || other.group != table.group) {
             self.remove_group(table.group);
         }
@@ -71,14 +83,14 @@ impl Catalog {
         self.put_table(Table { schema, kind, group, replication_factor, ..table.clone() });
     }
 
-    fn space_dimensions(
+    pub(super) fn space_dimensions(
         &self,
         table: &Table,
-        create: &CreateHypertable,
+        space: &[(String, Option<u32>)],
         time: ColumnId,
     ) -> Result<Vec<SpaceDimension>, Refusal> {
         let mut dimensions: Vec<SpaceDimension> = Vec::new();
-        for (name, cells) in &create.space {
+        for (name, cells) in space {
             let column = column(table, name)?;
             if column.id == time || dimensions.iter().any(|other| other.column == column.id) {
                 return Err(Refusal::catalog("TS160", format!("column \"{name}\" is already a dimension")));
@@ -104,13 +116,13 @@ impl Catalog {
         Ok(dimensions)
     }
 
-    /// A power of two, so that it is a fair cut of the hash for any number of nodes to come.
+    /// Default number of slots. A power of two divides the hash evenly for any later number of nodes.
     fn default_cells(&self) -> u32 {
         let shards: u32 = self.live_data_nodes().map(|node| u32::from(node.shards)).sum();
         SLOTS_MIN.max(shards.saturating_mul(SLOTS_PER_SHARD)).min(INT16_MAX / 2).next_power_of_two()
     }
 
-    /// Ids of the named data nodes in order; empty when none is named.
+    /// Ids of the named data nodes, sorted; empty when no node is named.
     fn chosen_data_nodes(&self, names: &[String]) -> Result<Vec<NodeId>, Refusal> {
         let mut chosen = Vec::new();
         for name in names {
@@ -160,12 +172,29 @@ fn column<'a>(table: &'a Table, name: &str) -> Result<&'a Column, Refusal> {
     found.ok_or_else(|| Refusal::catalog("42703", format!("column \"{name}\" does not exist")))
 }
 
+/// Checks that all keys include the dimensions and that no foreign key refers to the table.
+pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]) -> Result<(), Refusal> {
+    let mut made = table.clone();
+    made.kind = TableKind::Hypertable(Hypertable {
+        id: 0,
+        time_column: time,
+        chunk_interval_us: 1,
+        past_intervals: vec![],
+        space: space.to_vec(),
+        compression: None,
+    });
+    made.constraints
+        .iter()
+        .filter(|constraint| constraint.key().is_some())
+        .try_for_each(|key| check_key_of_dimensions(&made, key))
+}
+
 fn invalid_with_hint(message: String, hint: String) -> Refusal {
     Refusal::Catalog { sqlstate: "22023".to_owned(), message, hint: Some(hint) }
 }
 
-/// The chunk interval of a time column, in its units.
-fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, Refusal> {
+/// The chunk interval of a time column, in the column's unit.
+pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, Refusal> {
     let (default, max) = match time.sql_type {
         SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date => (CHUNK_INTERVAL_US_DEFAULT, i64::MAX),
         SqlType::Int2 => (10_000, i64::from(i16::MAX)),
@@ -186,7 +215,8 @@ fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, Refusal> {
     Ok(interval)
 }
 
-/// Name of the types whose equal values have one slot hash (R22); `None` for a type that has none.
+/// Name of the class of types whose equal values have the same slot hash (R22). `None` for a type that cannot be
+/// hashed.
 pub(super) fn hash_class(sql_type: &SqlType) -> Option<&'static str> {
     Some(match sql_type {
         SqlType::Bool => "bool",

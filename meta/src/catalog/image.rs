@@ -1,16 +1,18 @@
-//! The catalog as bytes, for Raft snapshots: a prost message, so that fields may be added but never change meaning.
+//! The catalog as bytes, for Raft snapshots. It is a prost message: fields may be added, but never change their
+//! meaning.
 
 use std::collections::BTreeMap;
 
 use meridian_proto::catalog::Noun;
 use meridian_proto::command::Reply;
+use meridian_proto::job::FIRST_JOB;
 use meridian_proto::{CatalogVersion, NodeId, ProducerId, Refusal, Sequence, StartMark, Ts, wire};
 use prost::Message;
 
 use super::proposals::Answered;
 use super::{Catalog, Counters, Outcome};
 
-/// Why bytes are no catalog.
+/// Why bytes cannot be read as a catalog.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a catalog: {0}")]
 pub struct ImageError(pub String);
@@ -54,6 +56,9 @@ struct CountersMessage {
     node: u64,
     #[prost(uint64, tag = "6")]
     producer: u64,
+    /// 0 in images of releases without jobs.
+    #[prost(uint32, tag = "7")]
+    job: u32,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -94,6 +99,7 @@ impl Catalog {
                 chunk: counters.chunk,
                 node: counters.node,
                 producer: counters.producer,
+                job: counters.job,
             }),
             nouns: self.whole().changed.into_iter().map(Into::into).collect(),
             oracle_upto: self.oracle_upto.0,
@@ -103,10 +109,10 @@ impl Catalog {
         message.encode_to_vec()
     }
 
-    /// Reads what [`Catalog::encode`] wrote.
+    /// Reads the output of [`Catalog::encode`].
     ///
     /// # Errors
-    /// When the bytes are something else, or a promise of the catalog does not hold.
+    /// When the bytes are no catalog, or the catalog violates an invariant.
     pub fn decode(bytes: &[u8]) -> Result<Self, ImageError> {
         let message = CatalogMessage::decode(bytes).map_err(|error| ImageError(error.to_string()))?;
         let counters = message.counters.ok_or_else(|| ImageError("no counters".to_owned()))?;
@@ -119,6 +125,7 @@ impl Catalog {
                 chunk: counters.chunk,
                 node: counters.node,
                 producer: counters.producer,
+                job: counters.job.max(FIRST_JOB - 1),
             },
             oracle_upto: Ts(message.oracle_upto),
             marks: message.marks.into_iter().map(|m| (NodeId(m.node), StartMark(m.mark))).collect(),
@@ -145,6 +152,10 @@ impl Catalog {
             Noun::Setting(setting) => {
                 self.settings.insert(setting.name, setting.value);
             }
+            Noun::Object(object) => self.put_object(object),
+            Noun::Role(role) => self.put_role(role),
+            Noun::Access(access) => self.put_access(access),
+            Noun::Job(job) => self.put_job(job),
         }
     }
 }

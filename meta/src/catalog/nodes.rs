@@ -1,4 +1,4 @@
-//! Nodes: they join under an id that is never given again, and count their starts.
+//! Nodes. A node joins under an id that is never reused, and the catalog counts its starts.
 
 use meridian_proto::catalog::{Node, NodeRole, NodeState, NounKey};
 use meridian_proto::command::{JoinNode, Reply};
@@ -7,7 +7,7 @@ use meridian_proto::{Incarnation, NodeId, Refusal};
 
 use super::{Catalog, Outcome};
 
-/// What a process of a node tells with its start.
+/// The details that a process announces when it starts.
 pub(super) struct Announcement {
     pub address: String,
     pub sql_address: Option<String>,
@@ -15,7 +15,7 @@ pub(super) struct Announcement {
 }
 
 impl Catalog {
-    /// A node comes in. It counts as dead until its first process has started.
+    /// Adds a node to the cluster. It counts as dead until its first process has started.
     pub(super) fn join_node(&mut self, join: JoinNode) -> Outcome {
         if join.address.is_empty() {
             return Err(Refusal::catalog("22023", "a node needs an address"));
@@ -29,8 +29,9 @@ impl Catalog {
         };
         let existing = self.nodes.values().map(|node| &**node).filter(|node| node.role == join.role).find(same);
         let Some(existing) = existing else { return Ok(self.create_node(join)) };
-        // Its answer may have been lost. Once it has started it has its identity on disk and does not join again:
-        // who comes with its name now has an empty folder, and would be taken for having its data.
+        // The node may repeat its request because the answer was lost. After its first start, however, its identity is
+        // on its disk and it no longer joins. A node that then joins under the same name has an empty folder, and must
+        // not be taken for the one with the data.
         if existing.incarnation != Incarnation(0) {
             let message = format!("{} node \"{}\" already exists", existing.role.name(), existing.name);
             return Err(Refusal::catalog("42710", message));
@@ -94,7 +95,7 @@ impl Catalog {
         if start.mark.is_said() {
             self.marks.insert(id, start.mark);
         }
-        // R3: nobody acts in an epoch that was given to an earlier incarnation.
+        // R3: no process may act in an epoch that was given to an earlier incarnation.
         self.raise_epochs_of(id);
         if is_first {
             self.replace_groups();
@@ -102,18 +103,19 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    /// Why a process of that start must not act; it holds for good, also when this catalog is behind.
+    /// Why the process of this start must not act, or `None`. An objection is final, even from a catalog that lags
+    /// behind.
     #[must_use]
     pub fn objection(&self, start: &Start) -> Option<String> {
         let id = start.node;
         match self.nodes.get(&id) {
-            // Ids are never given again.
+            // Ids are never reused, so a missing node was removed.
             None => self.gave_node_id(id).then(|| format!("node {id} was removed from the cluster")),
             Some(_) => self.heard_start(id)?.objection(start),
         }
     }
 
-    /// The last start of a node that was announced here.
+    /// The last start of a node that the catalog knows.
     #[must_use]
     pub fn heard_start(&self, id: NodeId) -> Option<HeardStart> {
         let incarnation = self.nodes.get(&id)?.incarnation;
@@ -123,7 +125,7 @@ impl Catalog {
 
     pub(super) fn set_node_state(&mut self, id: NodeId, state: NodeState) -> Outcome {
         let node = self.known_node(id)?;
-        // Who is on the way out stays so, alive or not.
+        // A draining node stays so, whether it is alive or not.
         if node.state == state || node.state == NodeState::Draining {
             return Ok(Reply::Done);
         }
@@ -142,6 +144,11 @@ impl Catalog {
             let message = format!("data node \"{name}\" still holds data for distributed hypertable \"{table}\"");
             return Err(Refusal::catalog("55006", message));
         }
+        // The node may be lost for good. Then no process can tell the decisions of its dropped chunks any more, so
+        // they are forgotten.
+        let decided: Vec<_> =
+            self.dropping.values().filter(|chunk| chunk.primary == id).map(|chunk| chunk.id).collect();
+        self.forget_chunks(&decided)?;
         self.nodes.remove(&id);
         self.marks.remove(&id);
         self.changed.insert(NounKey::Node(id));
@@ -149,7 +156,7 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    fn known_node(&self, id: NodeId) -> Result<&Node, Refusal> {
+    pub(super) fn known_node(&self, id: NodeId) -> Result<&Node, Refusal> {
         let node = self.nodes.get(&id).map(|node| &**node);
         node.ok_or_else(|| Refusal::catalog("42704", format!("node {id} does not exist")))
     }

@@ -1,7 +1,7 @@
-//! Proposals that were answered: a repeated one gets its first answer and is not applied again.
+//! Answers to earlier proposals. A repeated proposal gets its first answer and is not applied again.
 //!
-//! A proposer that lost the answer sends the same (producer, sequence) to the next leader, within its own deadline.
-//! What is remembered is therefore bounded, and forgotten in the same order on every member.
+//! A proposer that lost the answer sends the same (producer, sequence) to the next leader, within its own deadline. So
+//! only a bounded number of answers is kept. All members forget them in the same order.
 
 use std::collections::BTreeMap;
 
@@ -11,12 +11,12 @@ use prost::Message;
 
 use super::{Catalog, Outcome};
 
-/// Answers remembered per proposer. It has at most this many proposals under way.
+/// Answers kept per proposer. A proposer has at most this many proposals in flight.
 const ANSWERS_MAX: usize = 128;
-/// Proposers remembered; the one that was silent longest is forgotten first.
+/// Proposers whose answers are kept. The one that has been silent for the longest time is forgotten first.
 const PRODUCERS_MAX: usize = 1024;
 
-/// A command with the identity of its proposal; producer 0 for a command that nobody repeats.
+/// A command with the identity of its proposal. Producer 0 means that the command is never repeated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Proposal {
     pub producer: ProducerId,
@@ -25,7 +25,8 @@ pub struct Proposal {
 }
 
 impl Proposal {
-    /// From the bytes of a log entry: an encoded `ProposeRequest`. `None` for a command that this version does not know.
+    /// Decodes the bytes of a log entry, an encoded `ProposeRequest`. `None` for a command that this version does not
+    /// know.
     #[must_use]
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let request = wire::ProposeRequest::decode(bytes).ok()?;
@@ -37,12 +38,12 @@ impl Proposal {
     }
 }
 
-/// What a proposal came to, and the catalog version after it.
+/// The result of a proposal, with the catalog version after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     pub outcome: Outcome,
     pub version: CatalogVersion,
-    /// Of an oracle window: the end of the one before it.
+    /// The upper end of the oracle's timestamps before this entry. A new window begins there.
     pub oracle_before: Ts,
 }
 
@@ -53,15 +54,15 @@ pub(super) struct Proposals {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Answered {
-    /// Index of the producer's last entry.
+    /// Index of the producer's last log entry.
     pub(super) used: u64,
-    /// Sequences up to this one may have been answered and forgotten.
+    /// Highest sequence whose answer may have been forgotten.
     pub(super) forgotten_upto: Sequence,
     pub(super) answers: BTreeMap<Sequence, (Outcome, CatalogVersion)>,
 }
 
 impl Catalog {
-    /// Applies a proposal, or finds that it was applied before.
+    /// Applies a proposal. If it was applied before, returns its first answer.
     pub fn apply_proposal(&mut self, index: u64, proposal: Proposal) -> Answer {
         let Proposal { producer, sequence, command } = proposal;
         let oracle_before = self.oracle_upto();

@@ -1,4 +1,5 @@
-//! Cluster-wide settings. Names are the planner's; the one that the catalog itself reads is checked here.
+//! Cluster-wide settings. The planner defines their names. Only the setting that the catalog itself reads is checked
+//! here.
 
 use meridian_proto::Refusal;
 use meridian_proto::catalog::NounKey;
@@ -6,7 +7,7 @@ use meridian_proto::command::Reply;
 
 use super::{Catalog, Outcome};
 
-/// Copies of each chunk of a hypertable that is created without saying.
+/// Default number of copies of each chunk of a new hypertable.
 pub const REPLICATION_FACTOR_DEFAULT: &str = "timescaledb.hypertable_replication_factor_default";
 /// TimescaleDB's limit of that setting.
 const REPLICATION_FACTOR_MAX: u32 = 65_536;

@@ -2,27 +2,28 @@
 
 use std::collections::BTreeSet;
 
-use meridian_proto::catalog::{Cell, NounKey, Table, TableKind};
+use meridian_proto::catalog::{Cell, Chunk, ChunkState, NounKey, Table, TableKind};
 use meridian_proto::command::{CreateTable, Reply};
 use meridian_proto::schema::{Column, TableSchema};
-use meridian_proto::{CatalogVersion, ColumnId, Refusal, SchemaVersion, Slot, TableId, TimeUs};
+use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, Slot, TableId, TimeUs};
 
 use super::{Catalog, Outcome};
 
 /// PostgreSQL's limit (`MaxHeapAttributeNumber`).
 const COLUMNS_MAX: usize = 1600;
-/// The one SQL schema for tables, until `CREATE SCHEMA` exists.
-const NAMESPACE: &str = "public";
-/// Columns that every relation of PostgreSQL has.
+/// The SQL schema that always exists.
+pub(super) const PUBLIC: &str = "public";
+/// System columns, which every relation of PostgreSQL has.
 const SYSTEM_COLUMNS: [&str; 6] = ["tableoid", "ctid", "xmin", "xmax", "cmin", "cmax"];
 
 impl Catalog {
     pub(super) fn create_table(&mut self, version: CatalogVersion, create: CreateTable) -> Outcome {
-        if create.namespace != NAMESPACE {
+        if !self.has_schema(&create.namespace) {
             let message = format!("schema \"{}\" does not exist", create.namespace);
             return Err(Refusal::catalog("3F000", message));
         }
-        if self.table_id(&create.namespace, &create.name).is_some() {
+        let object = self.object_by_name(&create.namespace, &create.name);
+        if self.table_id(&create.namespace, &create.name).is_some() || object.is_some() {
             let message = format!("relation \"{}\" already exists", create.name);
             if create.if_not_exists {
                 return Ok(Reply::Skipped(format!("{message}, skipping")));
@@ -33,18 +34,26 @@ impl Catalog {
             return Err(Refusal::catalog("42601", "zero-length delimited identifier"));
         }
         check_columns(&create.columns)?;
+        let counters = self.counters;
         let id = TableId(self.next_oid());
-        let group = self.create_reference_group(id);
-        self.put_table(Table {
+        let last_column = ColumnId(create.columns.len() as u16);
+        let mut table = Table {
             id,
             namespace: create.namespace,
             name: create.name,
             schema: TableSchema { version: SchemaVersion(1), columns: numbered(create.columns) },
             kind: TableKind::Reference,
-            group,
+            group: GroupId(0),
             replication_factor: 1,
             created: version,
-        });
+            constraints: create.constraints,
+            last_column,
+            generated: create.generated,
+        };
+        self.admit_constraints(&mut table).inspect_err(|_| self.counters = counters)?;
+        table.group = self.create_reference_group(id);
+        let group = table.group;
+        self.put_table(table);
         Ok(Reply::Table { id, group })
     }
 
@@ -56,7 +65,11 @@ impl Catalog {
             }
             return Err(Refusal::catalog("42P01", message));
         };
+        self.check_not_referenced(&self.tables[&id])?;
         self.drop_chunks_of(id);
+        self.drop_owned_objects(id);
+        self.drop_jobs_of(id);
+        self.forget_access(id.0);
         if let Some(table) = self.tables.remove(&id) {
             self.names.remove(&(table.namespace.clone(), table.name.clone()));
             self.changed.insert(NounKey::Table(id));
@@ -69,21 +82,21 @@ impl Catalog {
         self.names.get(&(namespace.to_owned(), name.to_owned())).copied()
     }
 
-    /// Takes the table's chunks out of the catalog; their nodes remove the files once they see it.
+    /// Marks the table's chunks as dropped. Their primaries tell all participants their decisions, then have the chunks
+    /// removed from the catalog (R14).
     pub(super) fn drop_chunks_of(&mut self, table: TableId) {
         let first = Cell { table, slot: Slot(0), start: TimeUs::NEG_INFINITY };
         let cells: Vec<Cell> =
             self.cells.range(first..).map(|(cell, _)| *cell).take_while(|cell| cell.table == table).collect();
         for cell in cells {
-            if let Some(chunk) = self.cells.remove(&cell) {
-                self.chunks.remove(&chunk);
-                self.changed.insert(NounKey::Chunk(chunk));
+            if let Some(chunk) = self.cells.remove(&cell).and_then(|id| self.chunks.remove(&id)) {
+                self.put_chunk(Chunk { state: ChunkState::Dropping, ..Chunk::clone(&chunk) });
             }
         }
     }
 }
 
-fn check_columns(columns: &[Column]) -> Result<(), Refusal> {
+pub(super) fn check_columns(columns: &[Column]) -> Result<(), Refusal> {
     if columns.is_empty() {
         return Err(Refusal::catalog("0A000", "a table without columns is not supported"));
     }
@@ -107,7 +120,7 @@ fn check_columns(columns: &[Column]) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// The columns with ids in their order, from 1.
+/// The columns with ids from 1, in their order.
 fn numbered(columns: Vec<Column>) -> Vec<Column> {
     (1..).zip(columns).map(|(id, column)| Column { id: ColumnId(id), ..column }).collect()
 }

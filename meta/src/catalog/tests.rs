@@ -1,4 +1,4 @@
-//! What commands come to, one sentence each.
+//! The results of commands to the catalog.
 
 use meridian_proto::catalog::{NodeState, PlacementGroup, TableKind};
 use meridian_proto::command::{CreateHypertable, CreateTable, JoinNode, SetCompression};
@@ -14,15 +14,15 @@ use rand_chacha::ChaCha8Rng;
 
 use super::*;
 
-/// A catalog and the log that made it.
-struct Lab {
-    catalog: Catalog,
+/// A catalog with the index of its last command.
+pub(super) struct Lab {
+    pub catalog: Catalog,
     index: u64,
 }
 
 impl Lab {
-    /// With `data_nodes` live data nodes of two shards: dn1, dn2, ...
-    fn new(data_nodes: u64) -> Self {
+    /// A catalog with `data_nodes` live data nodes (dn1, dn2, ...) of two shards each.
+    pub fn new(data_nodes: u64) -> Self {
         let mut lab = Self { catalog: Catalog::default(), index: 0 };
         for node in 1..=data_nodes {
             lab.add_data_node(node);
@@ -35,12 +35,12 @@ impl Lab {
         self.catalog.apply(self.index, command)
     }
 
-    fn ok(&mut self, command: Command) -> Reply {
+    pub fn ok(&mut self, command: Command) -> Reply {
         self.apply(command).unwrap()
     }
 
     #[track_caller]
-    fn refused(&mut self, command: Command, sqlstate: &str, message: &str) {
+    pub fn refused(&mut self, command: Command, sqlstate: &str, message: &str) {
         let before = self.catalog.clone();
         let refusal = self.apply(command).unwrap_err();
         assert_eq!((refusal.sqlstate(), refusal.to_string().as_str()), (sqlstate, message));
@@ -53,15 +53,15 @@ impl Lab {
         node
     }
 
-    fn table(&self, name: &str) -> &Table {
+    pub fn table(&self, name: &str) -> &Table {
         &self.catalog.tables[&self.catalog.table_id("public", name).unwrap()]
     }
 
-    fn group(&self, name: &str) -> &PlacementGroup {
+    pub fn group(&self, name: &str) -> &PlacementGroup {
         &self.catalog.groups[&self.table(name).group]
     }
 
-    fn allocate(&mut self, cells: &[(&str, u32, i64)]) -> Vec<ChunkId> {
+    pub fn allocate(&mut self, cells: &[(&str, u32, i64)]) -> Vec<ChunkId> {
         let cells = cells.iter().map(|(name, slot, start)| cell(self.table(name).id, *slot, *start)).collect();
         let Reply::Chunks(chunks) = self.ok(Command::AllocateChunks { cells, takes_turns: true }) else { panic!() };
         chunks
@@ -77,7 +77,7 @@ fn join(role: NodeRole, address: &str) -> Command {
     Command::JoinNode(JoinNode { role, name: String::new(), address: address.into(), sql_address: None, shards })
 }
 
-fn start(node: NodeId, incarnation: u64, address: &str) -> Command {
+pub(super) fn start(node: NodeId, incarnation: u64, address: &str) -> Command {
     let start = Start::unmarked(node, Incarnation(incarnation));
     Command::StartNode { start, address: address.into(), sql_address: None, shards: 2 }
 }
@@ -98,10 +98,11 @@ fn create(name: &str) -> CreateTable {
             column("doc", SqlType::Jsonb),
         ],
         if_not_exists: false,
+        ..Default::default()
     }
 }
 
-fn create_table(name: &str) -> Command {
+pub(super) fn create_table(name: &str) -> Command {
     Command::CreateTable(create(name))
 }
 
@@ -119,7 +120,7 @@ fn hyper(table: &str, space: &[(&str, Option<u32>)]) -> CreateHypertable {
     }
 }
 
-fn create_hypertable(table: &str, space: &[(&str, Option<u32>)]) -> Command {
+pub(super) fn create_hypertable(table: &str, space: &[(&str, Option<u32>)]) -> Command {
     Command::CreateHypertable(hyper(table, space))
 }
 
@@ -130,6 +131,21 @@ fn compress(table: &str, segment_by: &[&str]) -> Command {
 }
 
 const WEEK: i64 = 7 * 86_400_000_000;
+
+#[test]
+fn dropped_chunks_make_room_for_new_ones_and_the_others_stay() {
+    let mut lab = Lab::new(1);
+    lab.ok(create_table("cpu"));
+    lab.ok(create_hypertable("cpu", &[]));
+    let chunks = lab.allocate(&[("cpu", 0, 0), ("cpu", 0, WEEK), ("cpu", 0, 2 * WEEK)]);
+    let table = lab.table("cpu").id;
+    let drop = |chunks: &[ChunkId]| Command::DropChunks { table, chunks: chunks.to_vec() };
+    assert_eq!(lab.ok(drop(&chunks[..2])), Reply::Chunks(chunks[..2].to_vec()));
+    assert_eq!(lab.catalog.chunks().map(|chunk| chunk.id).collect::<Vec<_>>(), chunks[2..]);
+    assert_eq!(lab.catalog.dropping.len(), 2);
+    assert_eq!(lab.ok(drop(&chunks[..2])), Reply::Chunks(vec![]), "they are dropped once");
+    assert_ne!(lab.allocate(&[("cpu", 0, 0)]), chunks[..1]);
+}
 
 #[test]
 fn only_a_table_whose_chunks_are_sealed_in_their_epochs_becomes_a_hypertable() {
@@ -143,7 +159,7 @@ fn only_a_table_whose_chunks_are_sealed_in_their_epochs_becomes_a_hypertable() {
     lab.refused(with(vec![]), "40001", &message);
     lab.refused(with(vec![(chunk, Epoch(2)), (ChunkId(99), Epoch(1))]), "40001", &message);
 
-    // A seal of an epoch that is over says nothing.
+    // Ending the seal of an old epoch has no effect.
     assert_eq!(lab.ok(Command::ReopenChunk { chunk, epoch: Epoch(7) }), Reply::Done);
     assert_eq!(epoch(&lab), Epoch(1), "another epoch");
     lab.ok(Command::ReopenChunk { chunk, epoch: Epoch(1) });
@@ -231,7 +247,7 @@ fn slots_grow_with_the_shards_of_the_cluster() {
     let mut lab = Lab::new(3);
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[("host", None)]));
-    // 4 x 6 shards, to the next power of two.
+    // 4 x 6 shards, rounded up to a power of two.
     assert_eq!(lab.table("cpu").space_cells(), [32]);
     lab.ok(create_table("mem"));
     lab.ok(create_hypertable("mem", &[("host", Some(3)), ("rack", Some(5))]));
@@ -411,7 +427,7 @@ fn intervals_without_space_dimension_start_on_the_shards_of_each_node_in_turn() 
     };
     let places: BTreeSet<_> = chunks.iter().map(place).collect();
     assert_eq!(places.len(), 4, "{places:?}");
-    // A log may hold what an older release proposed, whose chunks lie on one shard.
+    // A log may have commands of an older release, which placed all chunks on one shard.
     let cells = vec![cell(lab.table("events").id, 0, 5 * WEEK)];
     let Reply::Chunks(old) = lab.ok(Command::AllocateChunks { cells, takes_turns: false }) else { panic!() };
     assert_eq!(lab.catalog.chunks[&old[0]].shard_turn, 0);
@@ -483,7 +499,7 @@ fn a_start_on_a_copy_of_the_folder_is_refused_also_after_an_image() {
     lab.refused(marked(2, 21, &[]), "55000", &copy(2));
     lab.ok(marked(4, 40, &[(2, 20), (3, 30)]));
     lab.catalog = Catalog::decode(&lab.catalog.encode()).unwrap();
-    // The copy was made before start 3, and started more often.
+    // The copy of the folder was made before start 3 and has had more starts.
     lab.refused(marked(6, 61, &[(2, 20), (3, 31), (4, 41), (5, 51)]), "55000", &copy(4));
     lab.ok(marked(5, 50, &[(4, 40)]));
 }
@@ -636,13 +652,14 @@ fn an_image_holds_everything_and_damage_is_an_error() {
     let bytes = lab.catalog.encode();
     assert_eq!(Catalog::decode(&bytes), Ok(lab.catalog));
     for length in 0..bytes.len() {
-        // A prefix may be a message, of a catalog that breaks its promises or of an older one; never a panic.
+        // A prefix may be a valid message, of a catalog that violates its invariants or of an older one. It must never
+        // cause a panic.
         let _ = Catalog::decode(&bytes[..length]);
     }
     assert!(Catalog::decode(&[]).is_err());
 }
 
-/// Commands at random: every one is answered, promises hold (asserted after each), and two members agree.
+/// Runs random commands. Each gets an answer, the invariants hold after each (by assertions), and two members agree.
 #[test]
 fn every_seed_keeps_the_promises_and_gives_equal_members() {
     for seed in 0..40 {

@@ -1,4 +1,4 @@
-//! What always holds in a catalog.
+//! The invariants of a catalog.
 
 use std::collections::BTreeSet;
 
@@ -8,10 +8,10 @@ use meridian_proto::catalog::{Chunk, NodeRole, Table};
 use super::{Catalog, chunk_cell};
 
 impl Catalog {
-    /// The first broken promise.
+    /// Checks all invariants.
     ///
     /// # Errors
-    /// Says what does not hold, with the ids.
+    /// The first one that is violated, with the ids concerned.
     pub fn validate(&self) -> Result<(), String> {
         self.tables.values().try_for_each(|table| self.validate_table(table))?;
         self.chunks.values().try_for_each(|chunk| self.validate_chunk(chunk))?;
@@ -19,6 +19,10 @@ impl Catalog {
         self.validate_counters()?;
         let stray = self.marks.keys().find(|node| !self.nodes.contains_key(node));
         check(stray.is_none(), || format!("there is a mark of node {stray:?}, which is not there"))?;
+        for job in self.jobs.values() {
+            let is_tended = self.tables.get(&job.table).is_some_and(|table| table.hypertable().is_some());
+            check(is_tended && job.id.0 <= self.counters.job, || format!("job {} has no hypertable or id", job.id))?;
+        }
         for group in self.groups.values() {
             let used = self.tables.values().any(|table| table.group == group.id);
             check(used && !group.slots.is_empty(), || format!("group {} has no table or no slot", group.id))?;

@@ -1,11 +1,11 @@
-//! Entries, votes and file heads as prost messages: fields may be added, none changes its meaning.
+//! Entries, votes and file heads as prost messages. Fields may be added, but never change their meaning.
 
 use meridian_proto::frame::FRAME_PAYLOAD_BYTES_MAX;
 use prost::Message;
 
 use super::{Entry, EntryId, Members, Payload, Vote};
 
-/// Longest command: an entry must fit a record.
+/// Longest command: its entry must fit into one record.
 pub const COMMAND_BYTES_MAX: usize = FRAME_PAYLOAD_BYTES_MAX - 1024;
 
 #[derive(Clone, Copy, PartialEq, Message)]
@@ -69,7 +69,7 @@ pub(super) struct HeadMessage {
     /// Index of the file's first entry, as in its name.
     #[prost(uint64, tag = "2")]
     pub first: u64,
-    /// The entry before the first one, absent at the start of the log.
+    /// The entry before the file's first one; absent at the start of the log.
     #[prost(message, optional, tag = "3")]
     pub previous: Option<EntryIdMessage>,
 }
@@ -117,7 +117,7 @@ pub fn encode_entry(entry: &Entry) -> Vec<u8> {
     EntryMessage { id: Some(entry.id.into()), payload }.encode_to_vec()
 }
 
-/// Reads what [`encode_entry`] wrote; `None` for anything else.
+/// Reads the output of [`encode_entry`]; `None` for any other bytes.
 #[must_use]
 pub fn decode_entry(bytes: &[u8]) -> Option<Entry> {
     let message = EntryMessage::decode(bytes).ok()?;

@@ -1,7 +1,8 @@
-//! The image file: the catalog as of one entry, so that the log before it can go.
+//! The image file: the catalog as of one entry. With it, the log up to that entry can be deleted.
 //!
-//! One record; its payload is an [`ImageV1`] in rkyv's archived form, which is never changed: a later form is another
-//! type under another record type.
+//! Its payload is an [`ImageV1`] in rkyv's archived form. That type is never changed; a later form gets a new type and
+//! a new record type. A payload that is longer than a record is cut into several records. All but the last have the
+//! type [`IMAGE_PART`].
 
 use std::path::{Path, PathBuf};
 
@@ -9,32 +10,36 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
 use super::encoding::{decode_members, encode_members};
-use super::files::{read_whole, write_whole};
+use super::files::{read_records, write_records};
 use super::{EntryId, LogError, Members};
 
-/// Record type of [`ImageV1`], the newest.
+/// Record type of an [`ImageV1`], or of its last part.
 const IMAGE_V1: u8 = 1;
+/// Record type of a part that is followed by another one.
+const IMAGE_PART: u8 = 2;
+/// Longest part. 64 MiB hold about 600,000 chunks.
+const PART_BYTES_MAX: usize = 64 << 20;
 
 /// The catalog as of one entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogImage {
-    /// The last entry that it covers.
+    /// The last entry that the image includes.
     pub last: Option<EntryId>,
-    /// The members that were set last, and by which entry.
+    /// The entry that set the current members.
     pub members_set_by: Option<EntryId>,
     pub members: Members,
-    /// As `Catalog::encode` wrote it.
+    /// The output of `Catalog::encode`.
     pub catalog: Vec<u8>,
 }
 
-/// Positions are (term, node, index); (0, 0, 0) is none, since the first term is 1.
+/// The archived form of an image. Positions are (term, node, index). (0, 0, 0) means none, since the first term is 1.
 #[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 struct ImageV1 {
     last: (u64, u64, u64),
     has_last: bool,
     members_set_by: (u64, u64, u64),
     has_members: bool,
-    /// As in log entries.
+    /// The members, encoded as in log entries.
     members: Vec<u8>,
     catalog: Vec<u8>,
 }
@@ -56,22 +61,38 @@ impl ImageFile {
     }
 
     pub fn read(&self) -> Result<Option<CatalogImage>, LogError> {
-        let Some((kind, payload)) = read_whole(&self.path)? else { return Ok(None) };
-        if kind > IMAGE_V1 {
-            return Err(LogError::Newer { path: self.path.clone(), found: kind.into(), known: IMAGE_V1.into() });
+        let Some(records) = read_records(&self.path)? else { return Ok(None) };
+        let damaged = |what: String| LogError::damaged(&self.path, 0, what);
+        let (mut bytes, last) = (Vec::new(), records.len() - 1);
+        for (number, (kind, payload)) in records.into_iter().enumerate() {
+            if kind > IMAGE_PART {
+                return Err(LogError::Newer { path: self.path.clone(), found: kind.into(), known: IMAGE_PART.into() });
+            }
+            if (kind == IMAGE_V1) != (number == last) {
+                return Err(damaged(format!("part {number} of {last} is missing or is not the last one")));
+            }
+            bytes.extend(payload);
         }
-        CatalogImage::decode(&payload).map(Some).map_err(|what| LogError::damaged(&self.path, 0, what))
+        CatalogImage::decode(&bytes).map(Some).map_err(damaged)
     }
 
-    /// Returns once the image is durable.
+    /// Writes the image. Returns once it is durable.
     pub fn save(&self, image: &CatalogImage) -> Result<(), LogError> {
+        self.save_in_parts(image, PART_BYTES_MAX)
+    }
+
+    fn save_in_parts(&self, image: &CatalogImage, part_bytes_max: usize) -> Result<(), LogError> {
         let bytes = image.encode().map_err(|what| LogError::damaged(&self.path, 0, what))?;
-        write_whole(&self.path, IMAGE_V1, &bytes)
+        let mut records: Vec<_> = bytes.chunks(part_bytes_max).map(|part| (IMAGE_PART, part)).collect();
+        if let Some((kind, _)) = records.last_mut() {
+            *kind = IMAGE_V1;
+        }
+        write_records(&self.path, &records)
     }
 }
 
 impl CatalogImage {
-    /// In the form that files and members exchange.
+    /// Encodes the image in the form that is stored and sent to other members.
     pub fn encode(&self) -> Result<Vec<u8>, String> {
         let image = ImageV1 {
             last: raw(self.last),
@@ -85,7 +106,7 @@ impl CatalogImage {
         Ok(bytes.into_vec())
     }
 
-    /// Reads what [`CatalogImage::encode`] wrote; the bytes are checked.
+    /// Reads the output of [`CatalogImage::encode`], after checking the bytes.
     pub fn decode(bytes: &[u8]) -> Result<Self, String> {
         let mut aligned: AlignedVec = AlignedVec::with_capacity(bytes.len());
         aligned.extend_from_slice(bytes);
@@ -109,6 +130,8 @@ fn entry_id((term, node, index): (u64, u64, u64)) -> EntryId {
 
 #[cfg(test)]
 mod tests {
+    use meridian_proto::frame;
+
     use super::*;
 
     fn image() -> CatalogImage {
@@ -136,10 +159,32 @@ mod tests {
     }
 
     #[test]
+    fn an_image_longer_than_a_record_is_saved_in_parts() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = ImageFile::new(folder.path());
+        for part_bytes in [1, 7, 100, 10_000] {
+            file.save_in_parts(&image(), part_bytes).unwrap();
+            assert_eq!(file.read().unwrap(), Some(image()), "{part_bytes}");
+        }
+        file.save_in_parts(&image(), 40).unwrap();
+        let bytes = std::fs::read(file.path()).unwrap();
+        for length in 0..bytes.len() {
+            std::fs::write(file.path(), &bytes[..length]).unwrap();
+            assert!(file.read().is_err(), "{length} of {} bytes", bytes.len());
+        }
+        for part in 0..2 {
+            let part_bytes = frame::FRAME_HEADER_BYTES + 40;
+            let without = [&bytes[..part * part_bytes], &bytes[(part + 1) * part_bytes..]].concat();
+            std::fs::write(file.path(), without).unwrap();
+            assert!(file.read().is_err(), "without part {part}");
+        }
+    }
+
+    #[test]
     fn every_flipped_bit_of_an_image_is_noticed() {
         let folder = tempfile::tempdir().unwrap();
         let file = ImageFile::new(folder.path());
-        file.save(&image()).unwrap();
+        file.save_in_parts(&image(), 40).unwrap();
         let bytes = std::fs::read(file.path()).unwrap();
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();

@@ -1,5 +1,6 @@
-//! Space put by for a full disk: a file that gives itself up piece by piece, so that the group's own few bytes (windows of
-//! timestamps, votes, who lives) can be written when nothing else can. It is made whole again when there is space.
+//! Disk space that is reserved for the time when the disk is full. The reserve is a file, which is shortened piece by
+//! piece. The freed space takes the group's own small entries (windows of timestamps, votes, states of nodes) when
+//! nothing else can be written. The file grows back when there is space.
 
 use std::fs::{File, OpenOptions};
 use std::io::{Seek, SeekFrom, Write};
@@ -7,23 +8,25 @@ use std::path::{Path, PathBuf};
 
 use super::{DiskSpace, LogError};
 
-/// An entry of a full disk is some 100 bytes, in a block that is there mostly already: enough for weeks.
+/// Size of the reserve. While the disk is full, an entry has about 100 bytes and mostly fits into a block that exists
+/// already, so this lasts for weeks.
 const RESERVE_BYTES: u64 = 2 << 20;
-/// Less than what a data node's shard wants to see before it writes again (4 MiB), so that no shard takes it.
+/// Size of the pieces in which the reserve is given back. It is less than the free space with which a data node's shard
+/// starts to write again (4 MiB), so no shard takes it.
 const PIECE_BYTES: u64 = 64 << 10;
 
-/// So much stays free for others.
+/// Disk space that the log leaves free for others.
 pub const FREE_BYTES_MIN: u64 = 4 << 20;
 
 #[derive(Debug)]
 pub struct Reserve {
     path: PathBuf,
-    /// What it holds now.
+    /// Current size of the reserve file.
     bytes: u64,
 }
 
 impl Reserve {
-    /// What a process before this one has put by.
+    /// Opens the reserve that an earlier process left.
     #[must_use]
     pub fn open(folder: &Path) -> Self {
         let path = folder.join("reserve");
@@ -36,7 +39,7 @@ impl Reserve {
         self.bytes >= RESERVE_BYTES
     }
 
-    /// Gives a piece back to the disk; `false` when there is none left.
+    /// Gives a piece of the reserve back to the disk. `false` when none is left.
     pub fn give(&mut self) -> Result<bool, LogError> {
         if self.bytes == 0 {
             return Ok(false);
@@ -45,19 +48,19 @@ impl Reserve {
         let left = self.bytes.saturating_sub(PIECE_BYTES);
         file.set_len(left).map_err(LogError::io("shorten", &self.path))?;
         self.bytes = left;
-        // Some file systems give the blocks back only then.
+        // Some file systems free the blocks only at a sync.
         file.sync_all().map_err(LogError::io("sync", &self.path))?;
         Ok(true)
     }
 
-    /// Puts by what is missing, all of it or nothing. Never the last space of the disk.
+    /// Fills the reserve to its full size, or not at all. Never takes the last free space of the disk.
     pub fn fill(&mut self) -> Result<(), LogError> {
         if self.is_whole() {
             return Ok(());
         }
         let wanted = RESERVE_BYTES - self.bytes + FREE_BYTES_MIN;
         let folder = self.path.parent().unwrap_or(&self.path);
-        // A file system that does not tell is tried.
+        // If the file system does not tell its free space, the write is attempted.
         if DiskSpace::of(folder).is_ok_and(|space| space.free_bytes < wanted) {
             return Err(LogError::Full { what: "put by", path: self.path.clone() });
         }

@@ -1,19 +1,19 @@
-//! The log's files: appended to, cut at the end where a new leader overrules, dropped at the front once an image covers
-//! them.
+//! The files of the log. Entries are appended at the end, and cut off there when a new leader overrules them. Files at
+//! the front are deleted once an image includes their entries.
 //!
-//! Recovery reads all of them. What it finds where a record should be, and what it does:
+//! Recovery reads all files. This table lists what it can find in the place of a record, and how it reacts:
 //!
 //! | | where | bytes | how a disk could have made it | then |
 //! |---|---|---|---|---|
 //! | a | end of the last file | the file ends within the record | power cut during an append | cut off |
-//! | b | end of the last file | from a block border on, zeros to the end | power cut: length was written, data was not | cut off |
+//! | b | end of the last file | zeros from a sector border to the end | power cut: length written, data not | cut off |
 //! | c | last file | not even a whole head | power cut while it was made | file removed |
 //! | d | elsewhere | not a record | rot | error |
 //! | e | a file of the middle | any of a, b | rot: the next file was begun after this one was synced | error |
 //! | f | between records | an index that does not follow | a lost or foreign file | error |
 //!
-//! A flipped bit in the very last record is row d: its bytes are all there. So nothing that was acknowledged is taken
-//! for torn, unless the disk lost the end of the file.
+//! A flipped bit in the very last record is row d, since all its bytes are there. So an acknowledged record is never
+//! taken for a torn one, unless the disk lost the end of the file.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File, OpenOptions};
@@ -31,19 +31,19 @@ use super::{Entry, EntryId, LogError};
 const HEAD_KIND: u8 = 1;
 const ENTRY_KIND: u8 = 2;
 const LOG_VERSION: u32 = 1;
-/// A file is closed and the next one begun when it is longer: whole files are what a purge removes.
+/// Size from which a file is closed and the next one begun. A purge removes whole files only.
 const FILE_BYTES_MAX: u64 = 4 << 20;
-/// Data of a torn write is missing in units of this: the smallest sector of a disk.
+/// The smallest sector of a disk. A torn write loses data in units of this size.
 const SECTOR_BYTES: usize = 512;
 
-/// The files of a log, in order, the last one open for appends.
+/// The files of a log, in order. The last one is open for appends.
 #[derive(Debug)]
 pub struct LogFiles {
     folder: PathBuf,
     files: Vec<LogFile>,
-    /// Of the last file; positioned at its end.
+    /// The last file, opened and positioned at its end.
     open: Option<File>,
-    /// The last entry, or the one before the first file.
+    /// The last entry; in a log without entries, the one before the first file.
     last: Option<EntryId>,
     file_bytes_max: u64,
 }
@@ -55,11 +55,11 @@ struct LogFile {
     previous: Option<EntryId>,
     /// Length in bytes.
     length: u64,
-    /// Where each entry begins, in order, and its id.
+    /// Position and id of each entry, in order.
     positions: Vec<(u64, EntryId)>,
 }
 
-/// What a log's files hold.
+/// The entries found in a log's files.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct Recovered {
     /// The entry before the first one.
@@ -70,7 +70,7 @@ pub struct Recovered {
 }
 
 impl LogFiles {
-    /// Reads all files of `folder`, which is made if it is not there, and cuts off a torn end.
+    /// Reads all files of `folder` and cuts off a torn end. Creates the folder if it is missing.
     pub fn open(folder: &Path) -> Result<(Self, Recovered), LogError> {
         Self::open_with(folder, FILE_BYTES_MAX)
     }
@@ -105,7 +105,14 @@ impl LogFiles {
         self.files.is_empty()
     }
 
-    /// Appends entries that follow the last one. Returns once they are durable. On a full disk none of them is there.
+    /// The last entry; in a log without entries, the one that the next entry follows.
+    #[must_use]
+    pub fn last(&self) -> Option<EntryId> {
+        self.last
+    }
+
+    /// Appends entries that follow the last one. Returns once they are durable. If the disk is full, none of them is
+    /// kept.
     pub fn append(&mut self, entries: &[Entry]) -> Result<(), LogError> {
         let Some(first) = entries.first() else { return Ok(()) };
         let full = self.files.last().is_none_or(|file| file.length >= self.file_bytes_max);
@@ -122,7 +129,7 @@ impl LogFiles {
         }
         if let Err(error) = open.write_all(&bytes).map_err(LogError::writing("append to", &file.path)) {
             if error.is_disk_full() {
-                // The part that was written goes again.
+                // Removes the part that was written.
                 open.set_len(file.length).map_err(LogError::io("cut", &file.path))?;
                 open.seek(SeekFrom::Start(file.length)).map_err(LogError::io("cut", &file.path))?;
             }
@@ -135,10 +142,10 @@ impl LogFiles {
         Ok(())
     }
 
-    /// Removes the entry of `index` and all after it, durably.
+    /// Removes the entry at `index` and all later ones, durably.
     pub fn truncate(&mut self, index: u64) -> Result<(), LogError> {
         self.open = None;
-        // From the end, so that a crash in between leaves no hole.
+        // From the end, so that a crash in between leaves no gap.
         while let Some(file) = self.files.last()
             && file.first >= index
         {
@@ -161,7 +168,7 @@ impl LogFiles {
         self.reopen_last()
     }
 
-    /// Entries up to `upto` are no longer needed: removes the files that hold nothing else. The log may end before.
+    /// Deletes files whose entries all lie at or before `upto`. `upto` may lie after the end of the log.
     pub fn purge(&mut self, upto: EntryId) -> Result<(), LogError> {
         if self.last.is_none_or(|last| last.index <= upto.index) {
             return self.start_over(upto);
@@ -176,11 +183,11 @@ impl LogFiles {
         sync_folder(&self.folder)
     }
 
-    /// All entries go; the next one follows `previous`.
+    /// Deletes all entries. The next entry follows `previous`.
     fn start_over(&mut self, previous: EntryId) -> Result<(), LogError> {
         self.open = None;
         let old: Vec<PathBuf> = self.files.drain(..).map(|file| file.path).collect();
-        // The oldest first: what is left after a crash is a log that ends where it did.
+        // The oldest file first: after a crash in between, the rest is still a log without gaps up to its old end.
         for path in old {
             fs::remove_file(&path).map_err(LogError::io("remove", &path))?;
         }
@@ -217,12 +224,12 @@ impl LogFiles {
     }
 }
 
-/// Whether an entry of `index` may come after `last`. An empty log begins anywhere.
+/// Whether an entry with `index` may follow `last`. An empty log may begin at any index.
 fn follows(last: Option<EntryId>, index: u64) -> bool {
     last.is_none_or(|last| last.index.checked_add(1) == Some(index))
 }
 
-/// Files by the index in their name.
+/// The log files, ordered by the index in their name.
 fn list_files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, LogError> {
     let mut found = Vec::new();
     for item in fs::read_dir(folder).map_err(LogError::io("read", folder))? {
@@ -238,7 +245,7 @@ fn list_files(folder: &Path) -> Result<Vec<(u64, PathBuf)>, LogError> {
 }
 
 struct ReadFile {
-    /// `None` when the file was begun and no more (row c).
+    /// `None` when the file ends within its head (row c).
     file: Option<(LogFile, Vec<Entry>)>,
     torn_bytes: u64,
 }
@@ -305,11 +312,11 @@ fn read_entry(path: &Path, bytes: &[u8], position: usize, index: u64) -> Result<
     Ok((entry, record.frame_bytes()))
 }
 
-/// Whether what begins at `position` and is no record looks like an append that a power cut interrupted.
+/// Whether the bytes from `position` on, which are no valid record, look like an append that a power cut interrupted.
 fn is_torn(bytes: &[u8], position: usize) -> bool {
     let tail = &bytes[position..];
     match frame::decode(tail) {
-        // Row a. The header is checksummed: a length that reaches over the end was written so.
+        // Row a. The header's checksum is valid, so the length was really written, and the record's end is missing.
         Err(FrameError::Short { .. }) => return true,
         Err(FrameError::Empty) => return tail.iter().all(|byte| *byte == 0),
         Ok(_) | Err(_) => {}
@@ -388,7 +395,7 @@ mod tests {
             let (mut log, recovered) = LogFiles::open(folder.path()).unwrap();
             let kept = ends.iter().filter(|end| **end <= length).count() as u64;
             assert_eq!(recovered.entries.into_values().collect::<Vec<_>>(), entries(0..kept), "{length} bytes");
-            // The cut log goes on as if the torn entry had never been.
+            // The log continues as if the torn entry had never been written.
             log.append(&entries(kept..kept + 1)).unwrap();
             drop(log);
             let (_, again) = LogFiles::open(folder.path()).unwrap();

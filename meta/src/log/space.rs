@@ -1,4 +1,4 @@
-//! How much room a disk has.
+//! The free and used space of a disk.
 
 use std::ffi::CString;
 use std::io;
@@ -7,16 +7,18 @@ use std::path::Path;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
-    /// What this user may still take.
+    /// Space that this process can use. For root it includes the blocks reserved for root.
     pub free_bytes: u64,
+    /// Space that any user can use, as shown by `df`.
+    pub available_bytes: u64,
     pub used_bytes: u64,
 }
 
 impl DiskSpace {
-    /// Of the disk that holds `path`.
+    /// The space of the disk that holds `path`.
     ///
     /// # Errors
-    /// When there is no such path.
+    /// When the path does not exist.
     pub fn of(path: &Path) -> io::Result<Self> {
         let path = CString::new(path.as_os_str().as_bytes())?;
         // SAFETY: all-zero is a valid value of this plain struct.
@@ -32,6 +34,7 @@ impl DiskSpace {
         let block_bytes = figures.f_frsize;
         Ok(Self {
             free_bytes: free_blocks.saturating_mul(block_bytes),
+            available_bytes: figures.f_bavail.saturating_mul(block_bytes),
             used_bytes: used_blocks.saturating_mul(block_bytes),
         })
     }
@@ -46,6 +49,7 @@ mod tests {
         let folder = tempfile::tempdir().unwrap();
         let space = DiskSpace::of(folder.path()).unwrap();
         assert!(space.free_bytes > 0 && space.free_bytes + space.used_bytes > 0);
+        assert!(space.available_bytes <= space.free_bytes);
         assert!(DiskSpace::of(&folder.path().join("no such folder")).is_err());
     }
 }

@@ -28,7 +28,7 @@ impl VoteFile {
         &self.path
     }
 
-    /// `None` when no vote was ever saved.
+    /// Reads the vote; `None` when none was ever saved.
     pub fn read(&self) -> Result<Option<Vote>, LogError> {
         let Some((kind, payload)) = read_whole(&self.path)? else { return Ok(None) };
         let message = VoteMessage::decode(payload.as_slice());
@@ -41,7 +41,7 @@ impl VoteFile {
         Ok(Some(message.into()))
     }
 
-    /// Returns once the vote is durable.
+    /// Writes the vote. Returns once it is durable.
     pub fn save(&self, vote: Vote) -> Result<(), LogError> {
         let Vote { term, node, committed } = vote;
         let message = VoteMessage { version: VOTE_VERSION, term, node, committed };

@@ -1,10 +1,11 @@
-//! The log as Raft uses it: entries are read from memory, and written by one thread, in order. Appends that wait
-//! together share one sync. After a failed write or sync nothing more is written: what the disk holds is unknown, and a
-//! retry could report as durable what is not.
+//! The log as Raft uses it. Entries are read from memory and written by one thread, in order. Appends that wait
+//! together share one sync. After a failed write or sync nothing more is written: the content of the disk is unknown,
+//! and a retry could report entries as durable that are not.
 //!
-//! A full disk is another matter: then nothing was written, and space comes back. The writer lives on its reserve, says
-//! that it is short of space, so that the leader takes no more than the group itself needs, and waits when the reserve is
-//! used up. A member that waits neither votes nor leads; it goes on by itself.
+//! A full disk is different: then nothing was written, and space may come back. The writer first uses up its reserve.
+//! It reports that space is short, so that the leader accepts only entries that the group itself needs. When the
+//! reserve is used up, the writer waits. Meanwhile the member neither votes nor leads. It continues by itself when
+//! there is space again.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -19,18 +20,20 @@ use std::time::{Duration, Instant};
 use tokio::sync::oneshot;
 use tracing::{debug, error, info, warn};
 
+use super::purge::Purge;
 use super::reserve::{FREE_BYTES_MIN, Reserve};
-use super::{CatalogImage, DiskSpace, Entry, EntryId, ImageFile, LogError, LogFiles, Vote, VoteFile};
+use super::segment::Recovered;
+use super::{CatalogImage, DiskSpace, Entry, EntryId, ImageFile, Images, LogError, LogFiles, Payload, Vote, VoteFile};
 
-/// Between two attempts to make the reserve whole.
+/// Pause between two attempts to refill the reserve.
 const LOOK_FOR_SPACE: Duration = Duration::from_secs(1);
-/// Between two attempts to write on a full disk, when the reserve is used up.
+/// Pause between two attempts to write to a full disk after the reserve is used up.
 const WAIT_FOR_SPACE: Duration = Duration::from_millis(200);
 
-/// Called once the write is durable, or with the reason why it is not.
+/// Called when the write is durable, or with the error when it has failed.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
 
-/// Cheap to clone; clones are the same log.
+/// The log of one member. Cheap to clone; all clones share it.
 #[derive(Clone)]
 pub struct LogStore(Arc<Inner>);
 
@@ -41,17 +44,17 @@ struct Inner {
     space: Arc<Space>,
 }
 
-/// What the writer says of its disk, and is told.
+/// Flags that the writer and the users of the log share.
 #[derive(Default)]
 struct Space {
     is_short: AtomicBool,
-    /// Nobody waits for space any more.
+    /// Set at shutdown. The writer then fails on a full disk instead of waiting.
     is_closing: AtomicBool,
 }
 
 #[derive(Default)]
 struct Memory {
-    /// All since the last purge: some 10,000 x a few hundred bytes.
+    /// All entries since the last purge: about 10,000 x a few hundred bytes.
     entries: BTreeMap<u64, Entry>,
     purged: Option<EntryId>,
     vote: Option<Vote>,
@@ -62,15 +65,19 @@ enum Operation {
     Truncate(u64, Done),
     Purge(EntryId, Done),
     Vote(Vote, Done),
-    /// Ends the thread.
+    /// A durable image includes the entries up to this index.
+    Image(u64),
+    /// Fails all operations that wait for an image.
+    StopWaiting,
+    /// Ends the writing thread.
     Close(Done),
 }
 
-/// What a folder held.
+/// The contents of a folder, with its log opened.
 pub struct Opened {
     pub store: LogStore,
     pub image: Option<CatalogImage>,
-    pub image_file: ImageFile,
+    pub images: Images,
     /// Bytes of a torn append that were cut off.
     pub torn_bytes: u64,
 }
@@ -79,15 +86,16 @@ impl LogStore {
     /// Opens the files in `folder` and starts the writing thread.
     ///
     /// # Errors
-    /// When a file is damaged, or files do not belong together.
+    /// When a file is damaged, or the files do not belong together.
     pub fn open(folder: &Path) -> Result<Opened, LogError> {
         let vote_file = VoteFile::new(folder);
         let image_file = ImageFile::new(folder);
-        // First: opening the log cuts off a torn end, and a folder with a newer file stays as it is.
+        // The vote and image files are read before the log is opened. Opening the log cuts off a torn end, and a folder
+        // with a file of a newer format must stay unchanged.
         let (vote, image) = (vote_file.read()?, image_file.read()?);
         let (files, recovered) = LogFiles::open(&folder.join("log"))?;
         let has_log = !recovered.entries.is_empty() || recovered.previous.is_some();
-        if vote.is_none() && has_log {
+        if vote.is_none() && has_log && !is_founded_only(&recovered) {
             return Err(LogError::damaged(vote_file.path(), 0, "it is missing, but there is a log"));
         }
         check_covered(&image_file, image.as_ref(), recovered.previous)?;
@@ -101,6 +109,8 @@ impl LogStore {
             vote_file,
             reserve: Reserve::open(folder),
             space: Arc::clone(&space),
+            purge: Purge::new(image.as_ref().and_then(|image| image.last).map(|last| last.index)),
+            held: Vec::new(),
             looked: Instant::now(),
             is_used: false,
             failed: None,
@@ -111,7 +121,8 @@ impl LogStore {
             .map_err(LogError::io("start the writer of", folder))?;
         let (folder, memory, operations) = (folder.to_owned(), Mutex::new(memory), Mutex::new(sender));
         let store = Self(Arc::new(Inner { folder, memory, operations, space }));
-        Ok(Opened { store, image, image_file, torn_bytes })
+        let images = Images::new(image_file, store.clone(), image.as_ref());
+        Ok(Opened { store, image, images, torn_bytes })
     }
 
     #[must_use]
@@ -119,7 +130,7 @@ impl LogStore {
         self.memory().vote
     }
 
-    /// The last entry that was purged, and the last one there is.
+    /// The last purged entry, and the last entry of the log.
     #[must_use]
     pub fn bounds(&self) -> (Option<EntryId>, Option<EntryId>) {
         let memory = self.memory();
@@ -143,19 +154,20 @@ impl LogStore {
         entries
     }
 
-    /// Entries are readable when this returns, and durable when `done` is called.
+    /// Appends entries. They can be read when this returns, and are durable when `done` is called.
     pub fn append(&self, entries: Vec<Entry>, done: Done) {
         self.memory().entries.extend(entries.iter().map(|entry| (entry.id.index, entry.clone())));
         self.send(Operation::Append(entries, done));
     }
 
-    /// Removes the entry of `index` and all after it.
+    /// Removes the entry at `index` and all later ones.
     pub async fn truncate(&self, index: u64) -> io::Result<()> {
         self.memory().entries.split_off(&index);
         self.wait(|done| Operation::Truncate(index, done)).await
     }
 
-    /// Removes all entries up to `upto`, which need not be in the log.
+    /// Forgets all entries up to `upto`, which may lie after the end of the log. They are deleted from disk when the
+    /// saved image includes them.
     pub async fn purge(&self, upto: EntryId) -> io::Result<()> {
         {
             let mut memory = self.memory();
@@ -165,38 +177,47 @@ impl LogStore {
         self.wait(|done| Operation::Purge(upto, done)).await
     }
 
+    /// Notes that a durable image includes the entries up to `index`.
+    pub fn note_image(&self, index: u64) {
+        self.send(Operation::Image(index));
+    }
+
     pub async fn save_vote(&self, vote: Vote) -> io::Result<()> {
         self.wait(|done| Operation::Vote(vote, done)).await?;
         self.memory().vote = Some(vote);
         Ok(())
     }
 
-    /// Whether the disk is full, or would be with `bytes` more: only what the group itself needs should be appended.
+    /// Whether the disk is full, or would be after another `bytes`. Then only entries that the group itself needs
+    /// should be appended.
     ///
-    /// Looks at the disk, too: the writer learns of it only from an entry that found no room, and lies in the log then.
+    /// This checks the disk itself, too. The writer alone notices a full disk only when an entry does not fit, and by
+    /// then that entry is in the log.
     #[must_use]
     pub fn is_short_of_space(&self, bytes: usize) -> bool {
         let wanted = FREE_BYTES_MIN + bytes as u64;
-        // A file system that does not tell is tried.
+        // If the file system does not tell its free space, the write is attempted.
         let is_full = || DiskSpace::of(&self.0.folder).is_ok_and(|space| space.free_bytes < wanted);
         self.0.space.is_short.load(Ordering::Acquire) || is_full()
     }
 
-    /// From now on a full disk is a failure. Before the group is stopped: it would wait for its writes.
+    /// Stops waiting for space and for images: both now fail. Call this before stopping the group, which would
+    /// otherwise wait for its writes.
     pub fn stop_waiting(&self) {
         self.0.space.is_closing.store(true, Ordering::Release);
+        self.send(Operation::StopWaiting);
     }
 
-    /// Ends the thread, once all before it is written.
+    /// Ends the writing thread after all earlier operations.
     pub async fn close(&self) {
         self.stop_waiting();
-        // Only a thread that has ended already does not answer.
+        // An error means that the thread has already ended.
         let _ = self.wait(Operation::Close).await;
     }
 
     async fn wait(&self, operation: impl FnOnce(Done) -> Operation) -> io::Result<()> {
         let (sender, receiver) = oneshot::channel();
-        // Nobody waits any more when the receiver is gone.
+        // The receiver is gone if its caller no longer waits.
         self.send(operation(Box::new(|result| drop(sender.send(result)))));
         receiver.await.unwrap_or_else(|_| Err(closed()))
     }
@@ -217,7 +238,15 @@ fn closed() -> io::Error {
     io::Error::new(io::ErrorKind::BrokenPipe, "the log is closed")
 }
 
-/// The log must begin where the image ends, or before.
+/// Whether the log has only the first entry of a new cluster. A founder saves its vote after that entry. If it is
+/// killed in between, it has promised nothing to any other member, so it may start without a vote.
+fn is_founded_only(recovered: &Recovered) -> bool {
+    let only = recovered.entries.first_key_value().filter(|_| recovered.entries.len() == 1);
+    recovered.previous.is_none()
+        && only.is_some_and(|(index, entry)| *index == 0 && matches!(entry.payload, Payload::Members(_)))
+}
+
+/// Checks that the image reaches at least to the beginning of the log, so that no entry is missing between them.
 fn check_covered(file: &ImageFile, image: Option<&CatalogImage>, before_log: Option<EntryId>) -> Result<(), LogError> {
     let Some(before) = before_log else { return Ok(()) };
     let covered = image.and_then(|image| image.last);
@@ -239,12 +268,14 @@ impl Entry {
 
 impl Operation {
     fn answer(self, result: &io::Result<()>) {
-        let (Self::Append(_, done)
-        | Self::Truncate(_, done)
-        | Self::Purge(_, done)
-        | Self::Vote(_, done)
-        | Self::Close(done)) = self;
-        done(copy(result));
+        match self {
+            Self::Append(_, done)
+            | Self::Truncate(_, done)
+            | Self::Purge(_, done)
+            | Self::Vote(_, done)
+            | Self::Close(done) => done(copy(result)),
+            Self::Image(_) | Self::StopWaiting => {}
+        }
     }
 }
 
@@ -260,9 +291,13 @@ struct Writer {
     vote_file: VoteFile,
     reserve: Reserve,
     space: Arc<Space>,
-    /// When it was last tried to make the reserve whole.
+    purge: Purge,
+    /// Operations that must wait until the image is saved, in order. The log then continues after the image.
+    held: Vec<Operation>,
+    /// Time of the last attempt to refill the reserve.
     looked: Instant,
-    /// Something was written: a folder that is only looked at stays as it is.
+    /// Whether anything was written. Until then the reserve is not filled, so that a folder that was only read stays
+    /// unchanged.
     is_used: bool,
     failed: Option<String>,
 }
@@ -272,31 +307,75 @@ impl Writer {
         let mut next = self.wait(operations);
         while let Some(operation) = next.take() {
             match operation {
-                Operation::Append(entries, done) => next = self.append_waiting(entries, done, operations),
-                Operation::Truncate(index, done) => {
-                    let result = self.attempt(|writer| writer.files.truncate(index));
-                    done(result);
-                }
-                Operation::Purge(upto, done) => {
-                    let result = self.attempt(|writer| writer.files.purge(upto));
-                    done(result);
-                }
-                Operation::Vote(vote, done) => {
-                    let result = self.attempt(|writer| writer.vote_file.save(vote));
-                    done(result);
+                Operation::Append(entries, done) if !self.is_held_up() => {
+                    next = self.append_waiting(entries, done, operations);
                 }
                 Operation::Close(done) => {
-                    // The files are closed before the answer: the next owner may open them at once.
+                    self.give_up_held();
+                    // The files are closed before the answer, since their next user may open them right after it.
                     drop(self.files);
                     done(Ok(()));
                     return;
                 }
+                operation => self.perform(operation),
             }
             next = next.or_else(|| self.wait(operations));
         }
     }
 
-    /// The next operation; `None` when there will be none. Meanwhile the reserve is made whole.
+    fn perform(&mut self, operation: Operation) {
+        match operation {
+            Operation::Append(..) | Operation::Truncate(..) | Operation::Purge(..) if self.is_held_up() => {
+                self.held.push(operation);
+            }
+            Operation::Append(entries, done) => {
+                let result = self.attempt(|writer| writer.files.append(&entries));
+                done(result);
+            }
+            Operation::Truncate(index, done) => {
+                let result = self.attempt(|writer| writer.files.truncate(index));
+                done(result);
+            }
+            Operation::Purge(upto, done) => {
+                self.purge.want(upto);
+                let result = self.purge_allowed();
+                done(result);
+            }
+            Operation::Vote(vote, done) => {
+                let result = self.attempt(|writer| writer.vote_file.save(vote));
+                done(result);
+            }
+            Operation::Image(index) => {
+                self.purge.cover(index);
+                // A failed purge makes every later write fail, and those report it.
+                if self.purge_allowed().is_ok() {
+                    let held = std::mem::take(&mut self.held);
+                    held.into_iter().for_each(|operation| self.perform(operation));
+                }
+            }
+            Operation::StopWaiting => self.give_up_held(),
+            Operation::Close(_) => {}
+        }
+    }
+
+    fn is_held_up(&self) -> bool {
+        self.purge.holds_up(self.files.last())
+    }
+
+    fn purge_allowed(&mut self) -> io::Result<()> {
+        match self.purge.take_allowed() {
+            Some(upto) => self.attempt(|writer| writer.files.purge(upto)),
+            None => Ok(()),
+        }
+    }
+
+    fn give_up_held(&mut self) {
+        for operation in self.held.drain(..) {
+            operation.answer(&Err(closed()));
+        }
+    }
+
+    /// Waits for the next operation, and refills the reserve meanwhile. `None` when there will be no more operations.
     fn wait(&mut self, operations: &Receiver<Operation>) -> Option<Operation> {
         loop {
             if !self.is_used || self.reserve.is_whole() {
@@ -334,7 +413,7 @@ impl Writer {
         }
     }
 
-    /// Appends, together with the appends that wait; returns the operation after them.
+    /// Appends the entries together with all queued appends. Returns the operation after them.
     fn append_waiting(
         &mut self,
         mut entries: Vec<Entry>,
@@ -370,7 +449,7 @@ impl Writer {
         let error = loop {
             match write(self) {
                 Ok(()) => {
-                    // Before anything is answered: the disk may be full in the next moment.
+                    // The reserve is filled before the first answer: the disk may be full a moment later.
                     if !std::mem::replace(&mut self.is_used, true) {
                         self.look_for_space();
                     }
@@ -387,7 +466,7 @@ impl Writer {
         Err(io::Error::other(error.to_string()))
     }
 
-    /// A piece of the reserve, or time.
+    /// Makes room by giving up a piece of the reserve. If none is left, waits.
     fn make_room(&mut self, error: &LogError, is_waiting: &mut bool) {
         self.note_short(error);
         match self.reserve.give() {
@@ -404,7 +483,6 @@ impl Writer {
 
 #[cfg(test)]
 mod tests {
-    use super::super::Payload;
     use super::*;
 
     fn entry(index: u64) -> Entry {
@@ -436,20 +514,87 @@ mod tests {
         assert_eq!(opened.store.entries(3..8, 200).len(), 1, "at least one, however long");
     }
 
+    fn image(last: u64) -> CatalogImage {
+        CatalogImage { last: Some(entry(last).id), ..CatalogImage::default() }
+    }
+
     #[tokio::test]
     async fn a_purged_log_needs_the_image_that_covers_it() {
         let folder = tempfile::tempdir().unwrap();
-        let store = LogStore::open(folder.path()).unwrap().store;
+        let Opened { store, images, .. } = LogStore::open(folder.path()).unwrap();
+        store.save_vote(vote()).await.unwrap();
+        append(&store, (0..10).map(entry).collect()).await.unwrap();
+        images.save(&image(20)).unwrap();
+        store.purge(entry(20).id).await.unwrap();
+        assert_eq!(store.bounds(), (Some(entry(20).id), Some(entry(20).id)));
+        store.close().await;
+        std::fs::remove_file(images.path()).unwrap();
+        let error = LogStore::open(folder.path()).err().unwrap().to_string();
+        assert!(error.contains("image is damaged"), "{error}");
+        ImageFile::new(folder.path()).save(&image(20)).unwrap();
+        assert!(LogStore::open(folder.path()).is_ok());
+    }
+
+    #[tokio::test]
+    async fn a_member_that_is_killed_before_its_image_is_saved_starts_with_what_it_had() {
+        let folder = tempfile::tempdir().unwrap();
+        let Opened { store, images, .. } = LogStore::open(folder.path()).unwrap();
         store.save_vote(vote()).await.unwrap();
         append(&store, (0..10).map(entry).collect()).await.unwrap();
         store.purge(entry(20).id).await.unwrap();
         assert_eq!(store.bounds(), (Some(entry(20).id), Some(entry(20).id)));
+        let (sender, mut appended) = oneshot::channel();
+        store.append(vec![entry(21)], Box::new(|result| drop(sender.send(result))));
+        // A vote does not wait for the image.
+        store.save_vote(Vote { term: 2, ..vote() }).await.unwrap();
+        assert!(appended.try_recv().is_err(), "not durable before the image is");
+        let copy = tempfile::tempdir().unwrap();
+        copy_all(folder.path(), copy.path());
+        let killed = LogStore::open(copy.path()).unwrap();
+        assert_eq!(killed.store.bounds(), (None, Some(entry(9).id)));
+
+        images.save(&image(20)).unwrap();
+        appended.await.unwrap().unwrap();
         store.close().await;
-        let error = LogStore::open(folder.path()).err().unwrap().to_string();
-        assert!(error.contains("image is damaged"), "{error}");
-        let file = ImageFile::new(folder.path());
-        file.save(&CatalogImage { last: Some(entry(20).id), ..CatalogImage::default() }).unwrap();
-        assert!(LogStore::open(folder.path()).is_ok());
+        let opened = LogStore::open(folder.path()).unwrap();
+        assert_eq!(opened.store.bounds(), (Some(entry(20).id), Some(entry(21).id)));
+    }
+
+    fn copy_all(from: &Path, to: &Path) {
+        for file in std::fs::read_dir(from).unwrap() {
+            let (path, to) = (file.as_ref().unwrap().path(), to.join(file.as_ref().unwrap().file_name()));
+            if path.is_dir() {
+                std::fs::create_dir(&to).unwrap();
+                copy_all(&path, &to);
+            } else {
+                std::fs::copy(path, to).unwrap();
+            }
+        }
+    }
+
+    #[tokio::test]
+    async fn a_log_that_is_closed_waits_for_no_image() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = LogStore::open(folder.path()).unwrap().store;
+        store.purge(entry(20).id).await.unwrap();
+        let (sender, appended) = oneshot::channel();
+        store.append(vec![entry(21)], Box::new(|result| drop(sender.send(result))));
+        store.stop_waiting();
+        assert!(appended.await.unwrap().is_err());
+    }
+
+    #[tokio::test]
+    async fn a_founder_that_was_killed_before_its_first_vote_goes_on() {
+        let folder = tempfile::tempdir().unwrap();
+        let store = LogStore::open(folder.path()).unwrap().store;
+        let first = Entry { payload: Payload::Members(super::super::Members::default()), ..entry(0) };
+        append(&store, vec![first]).await.unwrap();
+        store.close().await;
+        let store = LogStore::open(folder.path()).unwrap().store;
+        assert_eq!((store.vote(), store.bounds().1), (None, Some(entry(0).id)));
+        append(&store, vec![entry(1)]).await.unwrap();
+        store.close().await;
+        assert!(LogStore::open(folder.path()).is_err(), "an entry after the first one was voted for");
     }
 
     #[tokio::test]
@@ -470,7 +615,7 @@ mod tests {
         let store = LogStore::open(folder.path()).unwrap().store;
         store.save_vote(vote()).await.unwrap();
         append(&store, vec![entry(0)]).await.unwrap();
-        // The vote's neighbour is a folder now: it cannot be written.
+        // A folder in the place of the vote's temporary file makes the write fail.
         std::fs::create_dir(folder.path().join("vote.new")).unwrap();
         assert!(store.save_vote(Vote { term: 2, ..vote() }).await.is_err());
         std::fs::remove_dir(folder.path().join("vote.new")).unwrap();

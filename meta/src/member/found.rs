@@ -1,4 +1,4 @@
-//! How an empty folder becomes a member: it begins a cluster, or is let into one.
+//! How an empty folder becomes a member: it creates a cluster, or an existing one accepts it.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,7 +17,7 @@ use crate::log::LogStore;
 use crate::raft::Group;
 use crate::service::InitRequest;
 
-/// Pause between two rounds of asking the peers.
+/// Pause between two rounds of questions to the peers.
 const ASK_AGAIN: Duration = Duration::from_millis(250);
 /// Longest wait for one peer's answer.
 const ASK_TIMEOUT: Duration = Duration::from_secs(6);
@@ -25,7 +25,7 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(6);
 const FOUNDER: NodeId = NodeId(1);
 
 impl Shared {
-    /// Waits until this folder belongs to a member, and starts it.
+    /// Waits until the folder belongs to a cluster, and starts its member.
     pub(super) async fn become_member(
         self: &Arc<Self>,
         init: &mut mpsc::Receiver<InitRequest>,
@@ -33,7 +33,7 @@ impl Shared {
         if let Bootstrap::Init { replication_factor } = self.options.bootstrap {
             return self.found(replication_factor.into()).await;
         }
-        // One after the other: a node that is being let in does not begin a cluster.
+        // Joining and creating take turns, so that a node that is being accepted cannot create a cluster as well.
         loop {
             if let Some(identity) = self.ask_peers().await? {
                 self.identity_file.save(&identity)?;
@@ -43,7 +43,7 @@ impl Shared {
             let Ok(Some(request)) = tokio::time::timeout(ASK_AGAIN, init.recv()).await else { continue };
             match self.found(request.replication_factor).await {
                 Ok((identity, group)) => {
-                    // An operator who has gone finds out by asking for the status.
+                    // Sending fails if the operator no longer waits. The cluster's status shows the result.
                     let _ = request.answer.send(Ok((identity.cluster, identity.node)));
                     return Ok((identity, group));
                 }
@@ -58,7 +58,7 @@ impl Shared {
         }
     }
 
-    /// Begins a cluster with this member alone.
+    /// Creates a cluster with this member alone.
     async fn found(&self, replication_factor: u32) -> Result<(Identity, Group), MetaError> {
         let replication_factor = check_replication_factor(replication_factor).map_err(MetaError::Refused)?;
         let cluster = ClusterId(u128::from_le_bytes(random_bytes()?));
@@ -69,7 +69,7 @@ impl Shared {
         self.begin(identity, LogStore::open(&self.folder)?).await
     }
 
-    /// Asks each peer once to be let in.
+    /// Asks each peer once to accept this node.
     async fn ask_peers(&self) -> Result<Option<Identity>, MetaError> {
         let mut addresses: Vec<String> =
             self.options.peers.iter().filter(|peer| **peer != self.options.address).cloned().collect();
@@ -118,14 +118,14 @@ impl Shared {
     }
 }
 
-/// The cluster exists: a second `cluster init` is a mistake, and harmless.
+/// Refuses a second `cluster init`, which is a harmless mistake.
 pub(super) fn refuse_second_init(request: InitRequest, group: &Group) {
     let message = format!("the cluster is initialised already, as {}", group.cluster());
-    // An operator who has gone needs no answer.
+    // Sending fails if the operator no longer waits.
     let _ = request.answer.send(Err(Refusal::catalog("55000", message)));
 }
 
-/// 0 is what nobody said.
+/// Checks the replication factor of a new cluster. 0 means that none was given.
 fn check_replication_factor(asked: u32) -> Result<u16, Refusal> {
     match asked {
         0 | 1 => Ok(1),

@@ -1,6 +1,6 @@
-//! Whether a folder is the one that this start means. Those who may know are asked before a start is counted: the peers
-//! that this process was told of, and the access nodes that the folder itself knows, at the addresses that it knows. So
-//! a copy is recognised also where nobody said whom to ask.
+//! Checks that a folder is the one that this start is meant for. Before the start is counted, other access nodes are
+//! asked: the configured peers, and those that the folder itself knows. So a copied folder is recognized even without
+//! configured peers.
 
 use std::time::Duration;
 
@@ -16,23 +16,23 @@ use crate::error::MetaError;
 use crate::identity::{Identity, random_mark};
 use crate::log::{Opened, Payload};
 
-/// Longest wait for the peers. Those that do not answer say nothing against the folder.
+/// Longest wait for the peers. A peer that does not answer is no reason to refuse the folder.
 const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Refuses the folder when a configured peer knows it for another cluster's or another node's, or for a copy.
+/// Refuses the folder when a configured peer says that it belongs to another cluster or node, or is a copy.
 pub(super) async fn ask_peers(identity: &Identity, options: &MemberOptions) -> Result<(), MetaError> {
     let start = identity.next_start(random_mark()?);
     ask(identity, options, &start, &options.peers).await
 }
 
-/// The same by what the folder itself knows.
+/// Refuses the folder in the same way, by its own catalog and the access nodes in it.
 pub(super) async fn ask_known(identity: &Identity, options: &MemberOptions, opened: &Opened) -> Result<(), MetaError> {
     let start = identity.next_start(random_mark()?);
     let catalog = access_catalog(opened)?;
     let own_name = catalog.node(identity.node).map(|node| node.name.as_str());
     let against = other_name(own_name, &options.name).or_else(|| catalog.objection(&start));
     against.map_or(Ok(()), |reason| Err(refused(options, &reason)))?;
-    // Also where this node was last: if it was copied, it may still be there.
+    // These include the node's own last address: if the folder was copied, the original may still run there.
     let known = catalog.access_nodes().map(|node| node.address.clone());
     let addresses: Vec<String> = known.filter(|address| !options.peers.contains(address)).collect();
     ask(identity, options, &start, &addresses).await
@@ -67,7 +67,7 @@ fn refused(options: &MemberOptions, reason: &str) -> MetaError {
     MetaError::Identity(format!("data folder {} {reason}", options.directory.join("meta").display()))
 }
 
-/// What a peer's answer says against the folder.
+/// A reason against the folder in a peer's answer, if there is one.
 fn contradiction(
     identity: &Identity,
     options: &MemberOptions,
@@ -80,10 +80,10 @@ fn contradiction(
     }
     let own = identity.cluster.to_string();
     if status.cluster_id != own {
-        // Where members once were there may be anybody by now.
+        // An address from an old catalog may belong to another cluster by now, so only configured peers count here.
         return is_configured.then(|| format!("is of cluster {own}, but {peer} is of cluster {}", status.cluster_id));
     }
-    // A peer may be behind and not know of the node.
+    // A peer that lags behind may not know the node yet.
     let nodes = status.nodes.iter().filter_map(|node| node.node.as_ref());
     let known = nodes.into_iter().find(|node| node.id == identity.node.0);
     let objection = Some(&status.objection).filter(|objection| !objection.is_empty());
@@ -96,7 +96,7 @@ fn other_name(known: Option<&str>, name: &str) -> Option<String> {
     Some(format!("belongs to node \"{known}\", this process was started as \"{name}\""))
 }
 
-/// The catalog as far as it is about access nodes, by all that the folder holds.
+/// The catalog from the folder's image and log, as far as it concerns access nodes.
 fn access_catalog(opened: &Opened) -> Result<Catalog, MetaError> {
     let image = opened.image.as_ref();
     let decoded = image.map(|image| Catalog::decode(&image.catalog)).transpose();
@@ -107,7 +107,7 @@ fn access_catalog(opened: &Opened) -> Result<Catalog, MetaError> {
             && let Some(proposal) = Proposal::decode(bytes)
             && is_of_nodes(&proposal.command)
         {
-            // What was refused then is refused again.
+            // A command that was refused then is refused again.
             let _ = catalog.apply_proposal(entry.id.index, proposal);
         }
     }

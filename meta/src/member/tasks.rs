@@ -1,5 +1,5 @@
-//! What a member does all the time: it tells the cluster of its start, sends the leader heartbeats, and finds members
-//! that have moved.
+//! The background tasks of a member. It announces its start to the cluster, sends heartbeats to the leader, and looks
+//! for members whose addresses have changed.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -22,13 +22,13 @@ use crate::log::DiskSpace;
 use crate::raft::{Failure, Group};
 use crate::service::{Phase, Running};
 
-/// Longest wait for one attempt to tell the cluster of this start.
+/// Longest wait for one attempt to announce this start.
 const ANNOUNCE_TIMEOUT: Duration = Duration::from_secs(2);
-/// Pause after an attempt that failed.
+/// Pause after a failed attempt.
 const ANNOUNCE_AGAIN: Duration = Duration::from_millis(50);
-/// How often peers are asked who they are while there is no leader.
+/// Interval at which peers are asked for their identity while there is no leader.
 const DISCOVER: Duration = Duration::from_millis(500);
-/// A member that heard its leader within it knows where the others are.
+/// Time since the leader's last message within which this member trusts its addresses of the others.
 const LEADER_SILENCE: Duration = Duration::from_secs(1);
 
 impl Shared {
@@ -50,7 +50,7 @@ impl Shared {
         self.keep(tokio::spawn(discovery.run()));
     }
 
-    /// Tells the cluster that this process has started, until it has heard it (R3).
+    /// Announces this process to the cluster, and repeats it until the cluster has confirmed it (R3).
     pub(super) async fn announce(&self, group: &Group, identity: &Identity) -> Result<(), MetaError> {
         let start = Command::StartNode {
             start: identity.start(),
@@ -73,8 +73,8 @@ impl Shared {
         }
     }
 
-    /// Only to a leader that was heard from: at the peers' addresses there may be another cluster, where this node's
-    /// id is somebody else's.
+    /// Announces the start, but only to a leader that this member has heard. At the peers' addresses there may be
+    /// another cluster, in which this node's id belongs to another node.
     async fn announce_to_leader(&self, group: &Group, start: &Command) -> Result<(), Refusal> {
         let leader = group.leader_address();
         if leader.is_empty() || !group.is_current(LEADER_SILENCE) {
@@ -83,19 +83,19 @@ impl Shared {
         let meta = MetaClient::new(self.options.channels.clone(), vec![leader]);
         let proposed = meta.propose(start.clone(), Instant::now() + ANNOUNCE_TIMEOUT).await;
         proposed.map(|_| ()).map_err(|refusal| match refusal {
-            // A start may be told twice.
+            // The command is idempotent, so it can be repeated after a lost answer.
             Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
             refusal => refusal,
         })
     }
 
     async fn announce_as_leader(&self, group: &Group, identity: &Identity, start: &Command) -> Result<(), Refusal> {
-        // A leader may be elected and not have applied what was before.
+        // A leader that was just elected may not have applied all earlier entries yet.
         let caught_up = async {
             let confirmed = group.confirm().await?;
             group.wait_applied(confirmed.index).await
         };
-        // It may be deposed meanwhile: then another one is told.
+        // If this member loses its leadership meanwhile, the next attempt goes to the new leader.
         let late = |_| Refusal::Unavailable("no quorum in time".to_owned());
         tokio::time::timeout(ANNOUNCE_TIMEOUT, caught_up).await.map_err(late)?.map_err(unavailable)?;
         let is_new = group.read(|state| !state.catalog.gave_node_id(identity.node));
@@ -106,7 +106,7 @@ impl Shared {
                 name: REPLICATION_FACTOR_DEFAULT.to_owned(),
                 value: Some(replication_factor.to_string()),
             };
-            // One entry: a founder that is known has said all.
+            // Both commands are one entry. So if the catalog knows the founder, it also has the setting.
             match propose(group, Command::Batch(vec![Command::JoinNode(self.join_command()), setting])).await? {
                 Reply::Batch(replies) if replies.first() == Some(&Reply::Node(identity.node)) => {}
                 reply => return Err(Refusal::Protocol(format!("the founder's join came to {reply:?}"))),
@@ -132,11 +132,11 @@ fn unavailable(failure: Failure) -> Refusal {
     }
 }
 
-/// Sends heartbeats to whoever leads.
+/// Sends heartbeats to the current leader.
 struct Reporter {
     group: Group,
     cluster: ClusterId,
-    /// For the figures of its disk.
+    /// The member's folder, for its disk's figures.
     folder: PathBuf,
     channels: Channels,
     heartbeat: Duration,
@@ -164,12 +164,12 @@ impl Reporter {
             was_heard: true,
             incarnation: self.group.own_start().incarnation,
             catalog_version: self.group.read(|state| state.catalog.version()),
-            disk_free_bytes: space.free_bytes,
+            disk_free_bytes: space.available_bytes,
             disk_used_bytes: space.used_bytes,
         }
     }
 
-    /// Zeros when it is not known.
+    /// The disk's figures; zeros if they cannot be read.
     fn space(&self) -> DiskSpace {
         DiskSpace::of(&self.folder).unwrap_or_default()
     }
@@ -183,16 +183,17 @@ impl Reporter {
             mark: start.mark.0,
             cluster_id: self.cluster.to_string(),
             catalog_version: self.group.read(|state| state.catalog.version()).0,
-            disk_free_bytes: space.free_bytes,
+            disk_free_bytes: space.available_bytes,
             disk_used_bytes: space.used_bytes,
             access_nodes: Vec::new(),
         }
     }
 
-    /// Heartbeats to one leader, until it is none any more. A node that is none any more gets no log, but hears it here.
+    /// Sends heartbeats to one leader until it no longer leads. A node that was removed gets no log any more, but
+    /// learns of its removal from these answers.
     async fn report_to(&self, leader: NodeId, mut client: WireClient<tonic::transport::Channel>) {
         let (sender, receiver) = mpsc::channel(1);
-        // The channel is empty and has room for one.
+        // The channel is empty and has room for one report.
         let _ = sender.try_send(self.report());
         let call = client.report(ReceiverStream::new(receiver));
         let Ok(Ok(answer)) = tokio::time::timeout(ANNOUNCE_TIMEOUT, call).await else { return };
@@ -211,8 +212,9 @@ impl Reporter {
     }
 }
 
-/// While no leader is heard, asks who is there: all members may have moved at once, this one may have been removed or
-/// started elsewhere, or it was sent to another cluster.
+/// Asks other nodes for their identity while no leader is heard. There are several possible reasons: all members may
+/// have moved at once, this one may have been removed or started elsewhere, or it may be configured for another
+/// cluster.
 struct Discovery {
     group: Group,
     phase: watch::Receiver<Phase>,
@@ -238,7 +240,7 @@ impl Discovery {
                     self.group.expel(reason);
                     return;
                 }
-                // The leader may have come after this node's list of peers was written.
+                // The leader may be newer than this node's list of peers.
                 let leader = status.leader_address;
                 if leader != self.options.address && !leader.is_empty() && !addresses.contains(&leader) {
                     addresses.push(leader);
@@ -247,8 +249,8 @@ impl Discovery {
         }
     }
 
-    /// Of everybody who may know: the peers, and the access nodes of the catalog. This one's last address among them, if
-    /// it is another one: there may be a process on a copy of its folder.
+    /// All addresses that may know more: the peers, and the access nodes in the catalog. This includes the node's own
+    /// last address if it has changed, since a process may run there on a copy of the folder.
     fn addresses(&self) -> Vec<String> {
         let mut addresses = self.options.peers.clone();
         let known = self.group.read(|state| {
@@ -280,7 +282,7 @@ impl Discovery {
             return Ok(());
         }
         if status.cluster_id != own && !self.options.peers.iter().any(|configured| configured == peer) {
-            // Where members once were there may be anybody by now.
+            // An address from an old catalog may belong to another cluster by now.
             return Ok(());
         }
         if status.cluster_id != own {
@@ -289,7 +291,7 @@ impl Discovery {
         if !status.objection.is_empty() {
             return Err(status.objection.clone());
         }
-        // At another name of its own address it finds itself.
+        // The node may find itself, under another name of its own address.
         if status.node != self.group.node().0 {
             self.group.learn_address(NodeId(status.node), peer);
         }

@@ -1,4 +1,4 @@
-//! The catalog as openraft's state machine, and what it publishes to the rest of this member.
+//! The catalog as openraft's state machine, and the state that it publishes to the rest of the member.
 
 #![expect(clippy::result_large_err, reason = "the error type is openraft's")]
 
@@ -20,14 +20,14 @@ use super::storage::{from_raft_membership, to_raft_membership};
 use super::{Applied, TypeConfig, to_entry_id, to_raft_id};
 use crate::catalog::{Answer, Catalog, History, Proposal};
 use crate::error::MetaError;
-use crate::log::{CatalogImage, EntryId, ImageFile, LogError, Members};
+use crate::log::{CatalogImage, EntryId, Images, LogError, Members};
 
-/// Between two attempts to save an image on a full disk.
+/// Pause between two attempts to save an image on a full disk.
 const WAIT_FOR_SPACE: Duration = Duration::from_secs(1);
 
 type Result<T> = std::result::Result<T, StorageError<u64>>;
 
-/// How far this member has applied.
+/// The position up to which this member has applied entries.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Progress {
     /// Index of the last applied entry.
@@ -36,7 +36,7 @@ pub struct Progress {
     pub version: CatalogVersion,
 }
 
-/// What applied entries made.
+/// The state that results from the applied entries.
 #[derive(Clone, Debug, Default)]
 pub struct State {
     pub catalog: Catalog,
@@ -46,7 +46,7 @@ pub struct State {
     members: Members,
 }
 
-/// The state, for readers beside the state machine.
+/// The state for readers outside the state machine.
 pub(super) struct Published {
     state: RwLock<State>,
     progress: watch::Sender<Progress>,
@@ -61,7 +61,7 @@ impl Published {
         self.progress.subscribe()
     }
 
-    /// Changes the state, then tells of it: who waits for an index finds it applied.
+    /// Changes the state, then publishes the progress. So a task that waited for an index finds its entry applied.
     fn change<T>(&self, change: impl FnOnce(&mut State) -> T) -> T {
         let mut state = self.state.write().unwrap_or_else(PoisonError::into_inner);
         let result = change(&mut state);
@@ -72,41 +72,41 @@ impl Published {
     }
 }
 
-/// Applies entries.
+/// The state machine, which applies entries.
 #[derive(Clone)]
 pub(super) struct Machine {
     published: Arc<Published>,
-    image_file: ImageFile,
+    images: Images,
     book: AddressBook,
 }
 
 impl Machine {
-    /// Begins with the state of the image.
+    /// Starts from the state in the image.
     pub(super) fn open(
         image: Option<CatalogImage>,
-        image_file: ImageFile,
+        images: Images,
         book: AddressBook,
     ) -> std::result::Result<Self, MetaError> {
-        let damaged = |what| LogError::Damaged { path: image_file.path().to_owned(), position: 0, what };
+        let damaged = |what| LogError::Damaged { path: images.path().to_owned(), position: 0, what };
         let state = image.map(State::from_image).transpose().map_err(damaged)?.unwrap_or_default();
         learn_all(&state.catalog, &book);
         let progress = watch::Sender::new(state.progress());
         let published = Arc::new(Published { state: RwLock::new(state), progress });
-        Ok(Self { published, image_file, book })
+        Ok(Self { published, images, book })
     }
 
     pub(super) fn published(&self) -> Arc<Published> {
         Arc::clone(&self.published)
     }
 
-    /// Saves an image and returns it as openraft wants it. Waits while the disk is full: the log is kept meanwhile.
+    /// Saves an image and returns it in openraft's form. Waits while the disk is full; the log is kept meanwhile.
     async fn save(&self, image: CatalogImage) -> Result<Snapshot<TypeConfig>> {
         let failed = |error: AnyError| StorageError::from(StorageIOError::write_snapshot(None, error));
         let image = Arc::new(image);
         let mut is_waiting = false;
         loop {
-            let (file, content) = (self.image_file.clone(), Arc::clone(&image));
-            let saved = tokio::task::spawn_blocking(move || file.save(&content)).await;
+            let (images, content) = (self.images.clone(), Arc::clone(&image));
+            let saved = tokio::task::spawn_blocking(move || images.save(&content)).await;
             match saved.map_err(|error| failed(AnyError::new(&error)))? {
                 Ok(()) => return to_snapshot(&image).map_err(|what| failed(AnyError::error(what))),
                 Err(error) if error.is_disk_full() => {
@@ -161,8 +161,8 @@ impl State {
             }
             EntryPayload::Normal(command) => {
                 let Some(proposal) = Proposal::decode(&command.0) else {
-                    // The proposer checked it. A member that does not understand it is older than the leader, and
-                    // would differ from the others from here on.
+                    // The proposer checked this command. A member that does not know it is older than the leader. If
+                    // it skipped the entry, its catalog would differ from the others.
                     let what = AnyError::error("the entry holds a command that this version does not know");
                     return Err(StorageIOError::apply(entry.log_id, what).into());
                 };
@@ -186,7 +186,7 @@ impl State {
     }
 }
 
-/// Access nodes say in the catalog where they are.
+/// Notes the address of an access node from its catalog entry.
 fn learn(catalog: &Catalog, key: &NounKey, book: &AddressBook) {
     if let Some(Noun::Node(node)) = catalog.noun(key)
         && node.role == NodeRole::Access
@@ -212,7 +212,7 @@ fn to_snapshot(image: &CatalogImage) -> std::result::Result<Snapshot<TypeConfig>
     Ok(Snapshot { meta, snapshot: Box::new(image.encode()?) })
 }
 
-/// The snapshot that a message of the leader holds.
+/// Decodes the snapshot in a leader's message.
 pub(super) fn from_bytes(bytes: &[u8]) -> std::result::Result<Snapshot<TypeConfig>, String> {
     to_snapshot(&CatalogImage::decode(bytes)?)
 }
@@ -242,7 +242,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
-        // The builder sees the state as of now: later entries must not slip in under this snapshot's id.
+        // The builder gets a copy of the current state. Later entries must not get into a snapshot with this id.
         let state = self.published.read(State::clone);
         let published = Published { state: RwLock::new(state), progress: watch::Sender::default() };
         Self { published: Arc::new(published), ..self.clone() }
@@ -263,9 +263,9 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>> {
-        let file = self.image_file.clone();
+        let images = self.images.clone();
         let failed = |error: AnyError| StorageError::from(StorageIOError::read_snapshot(None, error));
-        let image = tokio::task::spawn_blocking(move || file.read())
+        let image = tokio::task::spawn_blocking(move || images.read())
             .await
             .map_err(|error| failed(AnyError::new(&error)))?
             .map_err(|error| failed(AnyError::new(&error)))?;

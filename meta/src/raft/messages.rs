@@ -1,4 +1,4 @@
-//! openraft's requests and answers between members, as prost messages in `RaftRequest.body`.
+//! openraft's requests and answers as prost messages, for `RaftRequest.body`.
 
 use meridian_proto::start::HeardStart;
 use meridian_proto::{Incarnation, Refusal, StartMark, wire};
@@ -11,7 +11,7 @@ use super::storage::{from_raft_entry, from_raft_vote, to_raft_entry, to_raft_vot
 use super::{TypeConfig, to_entry_id, to_raft_id};
 use crate::log::{EntryId, Vote, decode_entry, encode_entry};
 
-/// `RaftRequest.kind`.
+/// Values of `RaftRequest.kind`.
 pub(super) const APPEND: u32 = 1;
 pub(super) const VOTE: u32 = 2;
 pub(super) const SNAPSHOT: u32 = 3;
@@ -36,9 +36,10 @@ struct BallotMessage {
     committed: bool,
 }
 
-/// Who sends, and where it is reached: members may have moved since the catalog could be changed last. And for whom it
-/// is: at an address there may be another member by now, whose answers must not count as the target's. Both are named
-/// with their start, so that a copy of a folder neither sends nor answers in its member's name.
+/// The sender and the target of a message. The sender's address is included because a member may have moved when the
+/// catalog cannot be changed. The target is named because another member may now be at its address, whose answers must
+/// not count as the target's. Both are named with their start, so that a copied folder can neither send nor answer as
+/// its member.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct EnvelopeMessage {
     #[prost(uint64, tag = "1")]
@@ -47,7 +48,7 @@ pub(super) struct EnvelopeMessage {
     pub address: String,
     #[prost(uint64, tag = "3")]
     pub target: u64,
-    /// Of the sender; absent from members of before there were marks.
+    /// The sender's start. Absent in messages of releases without start marks.
     #[prost(message, optional, tag = "4")]
     pub start: Option<wire::Start>,
     /// The last start of the target that the sender's catalog knows.
@@ -74,7 +75,7 @@ struct AppendMessage {
     vote: Option<BallotMessage>,
     #[prost(message, optional, tag = "3")]
     previous: Option<IdMessage>,
-    /// As in the log.
+    /// The entries, encoded as in the log.
     #[prost(bytes = "vec", repeated, tag = "4")]
     entries: Vec<Vec<u8>>,
     #[prost(message, optional, tag = "5")]
@@ -85,10 +86,10 @@ struct AppendMessage {
 struct AppendAnswer {
     #[prost(enumeration = "AppendOutcome", tag = "1")]
     outcome: i32,
-    /// Of a partial success.
+    /// The last matching entry, for a partial success.
     #[prost(message, optional, tag = "2")]
     matched: Option<IdMessage>,
-    /// Of a higher vote.
+    /// The higher vote that made the member refuse.
     #[prost(message, optional, tag = "3")]
     vote: Option<BallotMessage>,
 }
@@ -129,7 +130,7 @@ struct SnapshotMessage {
     envelope: Option<EnvelopeMessage>,
     #[prost(message, optional, tag = "2")]
     vote: Option<BallotMessage>,
-    /// A catalog image, as on disk.
+    /// A catalog image, encoded as on disk.
     #[prost(bytes = "vec", tag = "3")]
     image: Vec<u8>,
 }
@@ -208,15 +209,15 @@ pub(super) fn decode_snapshot_answer(body: &[u8]) -> Option<SnapshotResponse<u64
     Some(SnapshotResponse::new(ballot(answer.vote)?))
 }
 
-/// What a message of another member came to.
+/// The result of another member's message.
 pub(super) struct Handled {
     pub body: Vec<u8>,
     pub sender: Option<(u64, String)>,
-    /// The sender leads, as far as this member knows.
+    /// Whether the sender leads, as far as this member knows.
     pub heard_leader: bool,
 }
 
-/// Hands a message to Raft.
+/// Passes a message to Raft.
 pub(super) async fn dispatch(raft: &Raft<TypeConfig>, kind: u32, body: &[u8]) -> Result<Handled, Refusal> {
     match kind {
         APPEND => handle_append(raft, body).await,
@@ -238,14 +239,14 @@ fn sender(message: Option<EnvelopeMessage>) -> Option<(u64, String)> {
     message.filter(|envelope| !envelope.address.is_empty()).map(|envelope| (envelope.sender, envelope.address))
 }
 
-/// What all messages begin with.
+/// The first field of every message.
 #[derive(Clone, PartialEq, Message)]
 struct AnyMessage {
     #[prost(message, optional, tag = "1")]
     envelope: Option<EnvelopeMessage>,
 }
 
-/// Who sends a message of whatever kind, and to whom.
+/// The envelope of a message of any kind.
 pub(super) fn envelope_of(body: &[u8]) -> Result<EnvelopeMessage, Refusal> {
     match AnyMessage::decode(body) {
         Ok(AnyMessage { envelope: Some(envelope) }) => Ok(envelope),

@@ -1,12 +1,13 @@
-//! Messages to other members, over their `Meta.Raft`.
+//! Sends messages to other members, through their `Meta.Raft`.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use meridian_client::cluster::Channels;
-use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_client::cluster::channel::CATALOG_BYTES_MAX;
 use meridian_proto::start::Start;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
@@ -20,16 +21,16 @@ use super::TypeConfig;
 use super::machine::Published;
 use super::messages::{self, EnvelopeMessage};
 
-/// Pause before a member that could not be reached is tried again.
+/// Pause before a member that could not be reached is retried.
 const BACKOFF: Duration = Duration::from_millis(100);
 
 type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
 
-/// Addresses remembered per member.
+/// Most addresses that are kept per member.
 const ADDRESSES_MAX: usize = 4;
 
-/// Where members are, the likeliest address first. Words of it come from the catalog, whose entries may be old ones
-/// that are applied again, and from members themselves; so an address that fails goes last, not away.
+/// Addresses of the members, the most likely first. They come from the members themselves and from the catalog, whose
+/// old entries may be applied again. So an address that fails is moved to the end, not deleted.
 #[derive(Clone, Default)]
 pub(super) struct AddressBook(Arc<RwLock<BTreeMap<u64, VecDeque<String>>>>);
 
@@ -49,7 +50,7 @@ impl AddressBook {
         known.truncate(ADDRESSES_MAX);
     }
 
-    /// The member did not answer there: the next attempt takes another address, if there is one.
+    /// Notes that a member did not answer at this address. The next attempt uses another one, if there is any.
     pub(super) fn note_failure(&self, node: u64, address: &str) {
         let mut book = self.0.write().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = book.get_mut(&node)
@@ -60,7 +61,7 @@ impl AddressBook {
     }
 }
 
-/// Why this process must not act for its member any more, once that is known.
+/// The reason why this process must no longer act for its member, once there is one.
 #[derive(Clone)]
 pub(super) struct Expelled(Arc<watch::Sender<Option<String>>>);
 
@@ -71,7 +72,7 @@ impl Default for Expelled {
 }
 
 impl Expelled {
-    /// The first reason stays.
+    /// Notes a reason. The first one is kept.
     pub(super) fn note(&self, reason: String) {
         self.0.send_if_modified(|known| {
             let is_first = known.is_none();
@@ -80,7 +81,7 @@ impl Expelled {
         });
     }
 
-    /// Another member of the cluster refuses this one with an objection to its start.
+    /// Notes an answer of another member. A catalog refusal in it is an objection to this process's start.
     pub(super) fn note_answer(&self, status: &tonic::Status) {
         if let Refusal::Catalog { message, .. } = Refusal::from_status(status.clone()) {
             self.note(message);
@@ -92,24 +93,26 @@ impl Expelled {
     }
 }
 
-/// Dials members of the group and nobody else.
+/// Connects to the members of the group only.
 #[derive(Clone)]
 pub(super) struct Network {
     pub(super) cluster: ClusterId,
     pub(super) channels: Channels,
     pub(super) book: AddressBook,
-    /// Of this process, and where others reach it.
+    /// The start and the address of this process.
     pub(super) start: Start,
     pub(super) address: String,
     pub(super) published: Arc<Published>,
     pub(super) expelled: Expelled,
+    /// Whether this member leads but rests, so that another one is elected.
+    pub(super) is_resting: Arc<AtomicBool>,
 }
 
 /// One member as the target of messages.
 pub(super) struct Peer {
     network: Network,
     node: u64,
-    /// Its address when it joined.
+    /// The member's address when it joined.
     address: String,
 }
 
@@ -124,9 +127,8 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 impl Peer {
     async fn send(&self, kind: u32, body: Vec<u8>, timeout: Duration) -> Result<Vec<u8>, tonic::Status> {
         let address = self.network.book.get(self.node).unwrap_or_else(|| self.address.clone());
-        let mut client = WireClient::new(self.network.channels.channel(&address))
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX);
+        let mut client =
+            WireClient::new(self.network.channels.channel(&address)).max_encoding_message_size(CATALOG_BYTES_MAX);
         let cluster_id = self.network.cluster.to_string();
         let request = wire::RaftRequest { wire_version: WIRE_VERSION, kind, body, cluster_id };
         let answer = match tokio::time::timeout(timeout, client.raft(request)).await {
@@ -138,6 +140,15 @@ impl Peer {
             self.network.expelled.note_answer(status);
         }
         answer
+    }
+
+    /// Refuses to send while this leader rests. Followers take every message for a sign that the leader works. Stopping
+    /// only the heartbeats is not enough, since Raft repeats entries that were not answered.
+    fn check_awake(&self) -> Result<(), Unreachable> {
+        if self.network.is_resting.load(Ordering::Acquire) {
+            return Err(Unreachable::new(&AnyError::error("this leader rests")));
+        }
+        Ok(())
     }
 
     fn envelope(&self) -> EnvelopeMessage {
@@ -163,6 +174,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         request: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<AppendEntriesResponse<u64>, CallError> {
+        self.check_awake()?;
         let body = messages::encode_append(self.envelope(), request);
         let answer = self.send(messages::APPEND, body, option.hard_ttl()).await;
         let answer = answer.map_err(|status| RPCError::Unreachable(Unreachable::new(&status)))?;
@@ -183,6 +195,7 @@ impl RaftNetwork<TypeConfig> for Peer {
         cancel: impl Future<Output = ReplicationClosed> + Send + 'static,
         option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
+        self.check_awake()?;
         let body = messages::encode_snapshot(self.envelope(), &vote, *snapshot.snapshot);
         let answer = tokio::select! {
             answer = self.send(messages::SNAPSHOT, body, option.hard_ttl()) => answer,

@@ -1,4 +1,4 @@
-//! Our log as openraft's log storage.
+//! Implements openraft's log storage with our log.
 
 use std::collections::BTreeMap;
 use std::fmt::Debug;
@@ -13,7 +13,7 @@ use openraft::{
 use super::{CommandBytes, TypeConfig, to_entry_id, to_raft_id};
 use crate::log::{Entry, LogStore, Members, Payload, Vote};
 
-/// Bytes of entries read at once for a message to a member.
+/// Most bytes of entries that are read for one message.
 const MESSAGE_BYTES_MAX: usize = 8 << 20;
 
 type Result<T> = std::result::Result<T, StorageError<u64>>;

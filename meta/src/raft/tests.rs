@@ -1,4 +1,4 @@
-//! openraft's own suite for stores, over our files.
+//! Runs openraft's own test suite for stores on our files.
 
 use openraft::StorageError;
 use openraft::testing::Suite;
@@ -20,12 +20,12 @@ impl openraft::testing::StoreBuilder<TypeConfig, RaftStorage, Machine, tempfile:
 fn build() -> (tempfile::TempDir, RaftStorage, Machine) {
     let folder = tempfile::tempdir().unwrap();
     let opened = LogStore::open(folder.path()).unwrap();
-    let machine = Machine::open(opened.image, opened.image_file, AddressBook::default()).unwrap();
+    let machine = Machine::open(opened.image, opened.images, AddressBook::default()).unwrap();
     (folder, RaftStorage(opened.store), machine)
 }
 
-/// The suite without `get_initial_state_membership_from_log_and_sm`, which appends entry 3 after entry 1: our log takes
-/// no holes, as openraft's own rules for a log storage say.
+/// Runs the suite without `get_initial_state_membership_from_log_and_sm`. That test appends entry 3 after entry 1, but
+/// our log accepts no gaps, as openraft's own rules for a log storage demand.
 #[tokio::test]
 async fn the_store_keeps_what_openraft_asks_of_one() {
     type Ours = Suite<TypeConfig, RaftStorage, Machine, Builder, tempfile::TempDir>;
@@ -79,7 +79,7 @@ async fn the_store_keeps_what_openraft_asks_of_one() {
 fn answers_of_a_peer_that_are_no_answers_are_refused() {
     for length in 0..64 {
         let bytes: Vec<u8> = (0..length).map(|n| (n * 71 + 13) as u8).collect();
-        // Whatever they are read as, there is no panic.
+        // Decoding arbitrary bytes must never panic, whatever the type.
         let _ = messages::decode_append_answer(&bytes);
         let _ = messages::decode_vote_answer(&bytes);
         let _ = messages::decode_snapshot_answer(&bytes);
@@ -94,7 +94,7 @@ fn an_address_that_fails_goes_last_and_the_next_word_of_it_first() {
     let book = AddressBook::default();
     book.set(1, "old");
     book.set(1, "new");
-    // The catalog's old entry is applied again after a restart.
+    // After a restart, old entries of the catalog are applied again.
     book.set(1, "old");
     assert_eq!(book.get(1).as_deref(), Some("old"));
     book.note_failure(1, "old");

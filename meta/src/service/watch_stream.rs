@@ -10,16 +10,18 @@ use tonic::Status;
 use super::Phase;
 use crate::raft::Group;
 
-/// A member that has not heard its leader for so long lets its followers go elsewhere.
+/// Time without a message from the leader after which a member ends its streams, so that their followers choose another
+/// member.
 const STALE_AFTER: Duration = Duration::from_secs(3);
-/// How often that is looked at.
+/// Interval of that check.
 const LOOK: Duration = Duration::from_secs(1);
-/// Deltas that the follower has not taken yet; later changes gather in the next one.
+/// Most deltas that are queued for the follower. Further changes are collected in the next delta.
 const DELTAS_WAITING_MAX: usize = 1;
 
 type Delta = Result<wire::CatalogDelta, Status>;
 
-/// Changes after version `after`, the first one being a whole catalog where memory does not reach back.
+/// Streams the changes after version `after`. The first delta is a whole catalog if the history does not reach back
+/// that far.
 pub(super) fn start(group: Group, phase: watch::Receiver<Phase>, after: CatalogVersion) -> ReceiverStream<Delta> {
     let (sender, receiver) = mpsc::channel(DELTAS_WAITING_MAX);
     tokio::spawn(follow(group, phase, after, sender));
@@ -36,7 +38,7 @@ async fn follow(
     loop {
         progress.borrow_and_update();
         let delta = group.read(|state| {
-            // A member that is behind waits: views never go back.
+            // A member that is behind its follower waits: views never go back.
             (state.catalog.version() > after).then(|| state.history.delta(&state.catalog, after))
         });
         if let Some(delta) = delta {
@@ -49,13 +51,13 @@ async fn follow(
         let ended = tokio::select! {
             changed = progress.changed() => changed.is_err(),
             () = sender.closed() => true,
-            // The member stops, or cannot go on.
+            // The member is stopping or cannot continue.
             changed = phase.changed() => changed.is_err() || matches!(*phase.borrow(), Phase::Failed(_)),
             () = tokio::time::sleep(LOOK) => !group.is_current(STALE_AFTER),
         };
         if ended {
             let refusal = Refusal::Unavailable("this access node does not hear the meta leader".to_owned());
-            // A follower that has gone needs no answer.
+            // Sending fails if the follower is gone.
             let _ = sender.try_send(Err(refusal.into()));
             return;
         }

@@ -1,0 +1,182 @@
+//! Constraints of tables. The columns, keys and tables that a constraint names must exist as long as the constraint
+//! does.
+
+use std::collections::BTreeSet;
+
+use meridian_proto::catalog::{Table, TableKind, number_in_batch};
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey};
+use meridian_proto::{ColumnId, Refusal, SchemaVersion, TableId};
+
+use super::tables::check_columns;
+use super::{Catalog, Outcome};
+
+impl Catalog {
+    /// Checks the constraints of a new or changed table, and gives new constraints their oids.
+    pub(super) fn admit_constraints(&mut self, table: &mut Table) -> Result<(), Refusal> {
+        let mut names = BTreeSet::new();
+        let mut has_primary = false;
+        for constraint in &mut table.constraints {
+            if !names.insert(constraint.name.clone()) {
+                let message =
+                    format!("constraint \"{}\" for relation \"{}\" already exists", constraint.name, table.name);
+                return Err(Refusal::catalog("42710", message));
+            }
+            if constraint.key().is_some_and(|key| key.is_primary) && std::mem::replace(&mut has_primary, true) {
+                let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
+                return Err(Refusal::catalog("42P16", message));
+            }
+            if let ConstraintKind::Foreign(foreign) = &mut constraint.kind
+                && foreign.table == TableId(0)
+            {
+                foreign.table = table.id;
+            }
+        }
+        let primary = table.primary_key().map(|key| key.columns.clone()).unwrap_or_default();
+        for column in &mut table.schema.columns {
+            column.not_null |= primary.contains(&column.id);
+        }
+        let known = |id: &ColumnId| table.schema.column(*id).is_some();
+        for constraint in &table.constraints {
+            if !constraint.columns.iter().all(known) {
+                return Err(Refusal::Protocol(format!(
+                    "constraint \"{}\" names a column that is not there",
+                    constraint.name
+                )));
+            }
+            if let Some(foreign) = constraint.foreign() {
+                self.check_foreign(table, constraint, foreign)?;
+            }
+            if constraint.key().is_some() {
+                check_key_of_dimensions(table, constraint)?;
+            }
+        }
+        for constraint in &mut table.constraints {
+            if constraint.oid == 0 {
+                constraint.oid = self.next_oid();
+            }
+        }
+        Ok(())
+    }
+
+    fn check_foreign(&self, table: &Table, constraint: &Constraint, foreign: &ForeignKey) -> Result<(), Refusal> {
+        let other =
+            if foreign.table == table.id { Some(table) } else { self.tables.get(&foreign.table).map(AsRef::as_ref) };
+        let Some(other) = other else {
+            return Err(Refusal::Conflict(format!("the table that \"{}\" points to was dropped", constraint.name)));
+        };
+        if other.hypertable().is_some() {
+            let message = format!("cannot have a foreign key to hypertable \"{}\"", other.name);
+            return Err(Refusal::catalog("0A000", message));
+        }
+        if other.constraints.iter().any(|key| key.is_key_of(&foreign.columns)) {
+            return Ok(());
+        }
+        let message =
+            format!("there is no unique constraint matching given keys for referenced table \"{}\"", other.name);
+        Err(Refusal::catalog("42830", message))
+    }
+
+    /// Foreign keys of other tables that refer to this one.
+    fn references_to(&self, table: TableId) -> impl Iterator<Item = (&Table, &Constraint)> {
+        let points = move |constraint: &&Constraint| constraint.foreign().is_some_and(|foreign| foreign.table == table);
+        let others = self.tables.values().filter(move |other| other.id != table);
+        others.flat_map(move |other| other.constraints.iter().filter(points).map(|of| (other.as_ref(), of)))
+    }
+
+    pub(super) fn check_not_referenced(&self, table: &Table) -> Result<(), Refusal> {
+        let Some((other, constraint)) = self.references_to(table.id).next() else { return Ok(()) };
+        let message = format!(
+            "cannot drop table {} because other objects depend on it: constraint {} on table {}",
+            table.name, constraint.name, other.name
+        );
+        let hint = Some("Use DROP ... CASCADE to drop the dependent objects too.".to_owned());
+        Err(Refusal::Catalog { sqlstate: "2BP01".to_owned(), message, hint })
+    }
+
+    /// Refuses to turn a referenced table into a hypertable. Its keys would be spread over chunks, so no single chunk
+    /// could answer whether a key exists.
+    pub(super) fn check_no_reference_to(&self, table: &Table) -> Result<(), Refusal> {
+        let own = table.constraints.iter().filter_map(Constraint::foreign).any(|foreign| foreign.table == table.id);
+        if !own && self.references_to(table.id).next().is_none() {
+            return Ok(());
+        }
+        let message = format!("cannot have a foreign key to hypertable \"{}\"", table.name);
+        Err(Refusal::catalog("0A000", message))
+    }
+
+    /// Replaces a table's definition: its columns, constraints or names.
+    pub(super) fn alter_table(&mut self, mut table: Table, from: SchemaVersion) -> Outcome {
+        let Some(was) = self.tables.get(&table.id).cloned() else {
+            return Err(Refusal::catalog("42P01", format!("relation \"{}\" does not exist", table.name)));
+        };
+        if was.schema.version != from {
+            return Err(Refusal::Conflict(format!("table \"{}\" was changed", was.name)));
+        }
+        let holder = self.table_id(&table.namespace, &table.name);
+        if holder.is_some_and(|holder| holder != table.id) {
+            return Err(Refusal::catalog("42P07", format!("relation \"{}\" already exists", table.name)));
+        }
+        check_columns(&table.schema.columns)?;
+        let greatest = table.schema.columns.iter().map(|column| column.id).max().unwrap_or_default();
+        table.last_column = greatest.max(was.last_column);
+        table.schema.version = SchemaVersion(from.0 + 1);
+        // This command does not change the table's placement.
+        table.group = was.group;
+        table.replication_factor = was.replication_factor;
+        table.created = was.created;
+        // Nor does it change the chunks, whose widths may have changed in the same transaction.
+        if let (TableKind::Hypertable(now), Some(was)) = (&mut table.kind, was.hypertable()) {
+            now.chunk_interval_us = was.chunk_interval_us;
+            now.past_intervals.clone_from(&was.past_intervals);
+        }
+        self.admit_constraints(&mut table)?;
+        for (other, constraint) in self.references_to(table.id) {
+            let is_kept = constraint
+                .foreign()
+                .is_some_and(|foreign| table.constraints.iter().any(|key| key.is_key_of(&foreign.columns)));
+            if !is_kept {
+                let message = format!(
+                    "cannot drop a key of table {} because constraint {} on table {} depends on it",
+                    table.name, constraint.name, other.name
+                );
+                return Err(Refusal::catalog("2BP01", message));
+            }
+        }
+        self.names.remove(&(was.namespace.clone(), was.name.clone()));
+        self.put_table(table);
+        Ok(Reply::Done)
+    }
+}
+
+/// Replaces numbers of tables that the same batch created by the tables' ids.
+pub(super) fn name_created(command: &mut Command, created: &[TableId]) {
+    let constraints = match command {
+        Command::CreateTable(create) => &mut create.constraints,
+        Command::AlterTable { table, .. } => {
+            if let Some(id) = number_in_batch(table.id).and_then(|number| created.get(number)) {
+                table.id = *id;
+            }
+            &mut table.constraints
+        }
+        _ => return,
+    };
+    for constraint in constraints {
+        if let ConstraintKind::Foreign(foreign) = &mut constraint.kind
+            && let Some(id) = number_in_batch(foreign.table).and_then(|number| created.get(number))
+        {
+            foreign.table = *id;
+        }
+    }
+}
+
+/// Checks that a unique key includes all dimensions. Keys are checked within a chunk, so rows with equal keys must be
+/// in the same one.
+pub(super) fn check_key_of_dimensions(table: &Table, constraint: &Constraint) -> Result<(), Refusal> {
+    let Some(hypertable) = table.hypertable() else { return Ok(()) };
+    let space = hypertable.space.iter().map(|dimension| dimension.column);
+    let missing = std::iter::once(hypertable.time_column).chain(space).find(|id| !constraint.columns.contains(id));
+    let Some(column) = missing.and_then(|id| table.schema.column(id)) else { return Ok(()) };
+    let message = format!("cannot create a unique index without the column \"{}\" (used in partitioning)", column.name);
+    Err(Refusal::catalog("TS103", message))
+}

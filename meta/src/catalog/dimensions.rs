@@ -1,0 +1,109 @@
+//! Changes of how a hypertable is divided into chunks.
+
+use std::sync::Arc;
+
+use meridian_proto::catalog::{Hypertable, PastInterval, Table, TableKind};
+use meridian_proto::command::{ChangeDimensions, DimensionChange, Reply};
+use meridian_proto::{Refusal, SchemaVersion, TimeUs};
+
+use super::groups::pinned_nodes;
+use super::hypertables::{check_keys, chunk_interval};
+use super::{Catalog, Outcome};
+
+impl Catalog {
+    pub(super) fn change_dimensions(&mut self, change: ChangeDimensions) -> Outcome {
+        let Some(id) = self.table_id(&change.namespace, &change.table) else {
+            return Err(Refusal::catalog("42P01", format!("relation \"{}\" does not exist", change.table)));
+        };
+        let table = Arc::clone(&self.tables[&id]);
+        let Some(hypertable) = table.hypertable() else {
+            return Err(Refusal::catalog("TS001", format!("table \"{}\" is not a hypertable", table.name)));
+        };
+        match change.change {
+            DimensionChange::ChunkInterval(interval) => self.set_chunk_interval(&table, hypertable, interval)?,
+            DimensionChange::Space(space) => {
+                let space = self.space_dimensions(&table, &space, hypertable.time_column)?;
+                check_keys(&table, hypertable.time_column, &space)?;
+                self.check_sealed(&table, &change.sealed)?;
+                let pinned = pinned_nodes(&self.groups[&table.group].key).unwrap_or_default();
+                let hypertable = Hypertable { space, past_intervals: vec![], ..hypertable.clone() };
+                self.turn_into_hypertable(&table, hypertable, table.replication_factor, &pinned);
+            }
+        }
+        Ok(Reply::Done)
+    }
+
+    /// Sets the width of the chunks after the last one. Chunks that exist keep theirs.
+    fn set_chunk_interval(&mut self, table: &Table, hypertable: &Hypertable, interval: i64) -> Result<(), Refusal> {
+        let time = table.schema.column(hypertable.time_column);
+        let time = time.ok_or_else(|| Refusal::Protocol(format!("table {} has no time column", table.id)))?;
+        let chunk_interval_us = chunk_interval(time, Some(interval))?;
+        let end = self.chunks_of(table.id).map(|chunk| chunk.range.end).max();
+        if end == Some(TimeUs(i64::MAX)) {
+            let message = format!("cannot change the chunk interval of \"{}\" after rows at infinity", table.name);
+            return Err(Refusal::catalog("0A000", message));
+        }
+        let mut past_intervals = hypertable.past_intervals.clone();
+        let place = past_intervals.partition_point(|past| end.is_some_and(|end| past.before < end));
+        let last_width = past_intervals.get(place).map_or(hypertable.chunk_interval_us, |past| past.chunk_interval_us);
+        past_intervals.truncate(place);
+        if chunk_interval_us != last_width {
+            past_intervals.extend(end.map(|before| PastInterval { before, chunk_interval_us: last_width }));
+        }
+        // A writer that places rows by the old width is refused by its schema version (R18).
+        let mut schema = table.schema.clone();
+        schema.version = SchemaVersion(schema.version.0 + 1);
+        let kind = TableKind::Hypertable(Hypertable { chunk_interval_us, past_intervals, ..hypertable.clone() });
+        self.put_table(Table { schema, kind, ..table.clone() });
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::TimeRange;
+    use meridian_proto::command::Command;
+
+    use super::super::tests::{Lab, create_hypertable, create_table};
+    use super::*;
+
+    const DAY: i64 = 86_400_000_000;
+
+    fn change(change: DimensionChange) -> Command {
+        let (namespace, table) = ("public".to_owned(), "cpu".to_owned());
+        Command::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed: vec![] })
+    }
+
+    fn lab() -> Lab {
+        let mut lab = Lab::new(2);
+        lab.ok(create_table("cpu"));
+        lab.ok(create_hypertable("cpu", &[]));
+        lab
+    }
+
+    #[test]
+    fn new_chunks_have_the_new_width_after_the_last_old_one() {
+        let mut lab = lab();
+        let first = lab.allocate(&[("cpu", 0, 7 * DAY)])[0];
+        let was = lab.table("cpu").schema.version;
+        lab.ok(change(DimensionChange::ChunkInterval(DAY)));
+        assert_ne!(lab.table("cpu").schema.version, was);
+        let chunks = lab.allocate(&[("cpu", 0, 7 * DAY), ("cpu", 0, 0), ("cpu", 0, 14 * DAY)]);
+        assert_eq!(chunks[0], first);
+        let range = |index: usize| lab.catalog.chunks[&chunks[index]].range;
+        assert_eq!(range(1), TimeRange { start: TimeUs(0), end: TimeUs(7 * DAY) });
+        assert_eq!(range(2), TimeRange { start: TimeUs(14 * DAY), end: TimeUs(15 * DAY) });
+    }
+
+    #[test]
+    fn hash_dimensions_change_while_there_are_no_rows() {
+        let mut lab = lab();
+        let space = |cells| change(DimensionChange::Space(vec![("host".to_owned(), Some(cells))]));
+        lab.ok(space(4));
+        lab.ok(space(8));
+        assert_eq!((lab.table("cpu").space_cells(), lab.group("cpu").slots.len()), (vec![8], 8));
+        let chunk = lab.allocate(&[("cpu", 7, 0)])[0];
+        let message = format!("could not serialize access: rows may have come into chunk {chunk} of \"cpu\"");
+        lab.refused(space(4), "40001", &message);
+    }
+}

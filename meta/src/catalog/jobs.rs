@@ -1,0 +1,246 @@
+//! Jobs, and the leases of their runs. Times come with the commands.
+
+use std::sync::Arc;
+
+use meridian_proto::catalog::{NounKey, number_in_batch};
+use meridian_proto::command::{AlterJob, JobFailure, Reply};
+use meridian_proto::job::{FIRST_JOB, Job, JobError, Lease};
+use meridian_proto::{JobId, NodeId, Refusal, TableId, TimeUs};
+
+use super::{Catalog, Outcome};
+
+/// Errors that each job keeps. Views copy them with every change of the job, so they are few.
+const ERRORS_MAX: usize = 10;
+/// Bytes of a message that are kept.
+const MESSAGE_BYTES_MAX: usize = 1000;
+/// TimescaleDB's text for a run whose process ended.
+const CRASH: &str = "job crash detected, see server logs";
+
+impl Catalog {
+    /// The id is given out before the job is created, so that a transaction knows it before its commit.
+    pub(super) fn allocate_job(&mut self) -> Outcome {
+        self.counters.job += 1;
+        Ok(Reply::Job(JobId(self.counters.job)))
+    }
+
+    pub(super) fn create_job(&mut self, job: Job) -> Outcome {
+        let Some(table) = self.tables.get(&job.table).filter(|table| table.hypertable().is_some()) else {
+            return Err(Refusal::Conflict(format!("the hypertable of job {} was dropped", job.id)));
+        };
+        if job.id.0 < FIRST_JOB || job.id.0 > self.counters.job || self.jobs.contains_key(&job.id) {
+            return Err(Refusal::Protocol(format!("job {} has an id that was not given to it", job.id)));
+        }
+        if self.jobs.values().any(|other| other.table == job.table && other.procedure == job.procedure) {
+            let message = format!("hypertable \"{}\" already has a job with procedure {}", table.name, job.procedure);
+            return Err(Refusal::catalog("42710", message));
+        }
+        self.put_job(job);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn alter_job(&mut self, alter: AlterJob) -> Outcome {
+        let mut job = self.job(alter.id)?;
+        (job.config, job.schedule, job.is_scheduled) = (alter.config, alter.schedule, alter.is_scheduled);
+        job.history.next_start = alter.next_start.or(job.history.next_start);
+        self.put_job(job);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn drop_job(&mut self, id: JobId) -> Outcome {
+        self.job(id)?;
+        self.remove_job(id);
+        Ok(Reply::Done)
+    }
+
+    /// Compares the number of runs, so that of several nodes that see a due job only one runs it.
+    pub(super) fn start_job(&mut self, id: JobId, run: u64, node: NodeId, at: TimeUs) -> Outcome {
+        let mut job = self.job(id)?;
+        if !job.is_scheduled {
+            return Err(Refusal::Conflict(format!("job {id} is not scheduled any more")));
+        }
+        let holder = self.known_node(node)?;
+        let lease = Lease { node, incarnation: holder.incarnation };
+        let held = job.history.lease.filter(|lease| lease.holds(self.node(lease.node).map(AsRef::as_ref)));
+        if job.history.runs + 1 != run || held.is_some() {
+            return Err(Refusal::Conflict(format!("another node has run {run} of job {id}")));
+        }
+        let history = &mut job.history;
+        if history.lease.is_some() {
+            let start = history.last_start.unwrap_or(at);
+            history.has_succeeded = false;
+            keep_error(&mut history.errors, JobError { start, finish: at, sqlstate: None, message: CRASH.to_owned() });
+        }
+        (history.runs, history.lease, history.last_start, history.next_start) = (run, Some(lease), Some(at), None);
+        self.put_job(job);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn finish_job(
+        &mut self,
+        id: JobId,
+        run: u64,
+        at: TimeUs,
+        next_start: TimeUs,
+        failure: Option<JobFailure>,
+    ) -> Outcome {
+        let mut job = self.job(id)?;
+        let history = &mut job.history;
+        if history.runs != run || history.lease.take().is_none() {
+            return Err(Refusal::Conflict(format!("run {run} of job {id} is over")));
+        }
+        history.last_finish = Some(at);
+        history.has_succeeded = failure.is_none();
+        history.next_start.get_or_insert(next_start);
+        match failure {
+            None => {
+                history.last_success = Some(at);
+                history.successes += 1;
+                history.failures_in_a_row = 0;
+            }
+            Some(JobFailure { sqlstate, mut message }) => {
+                message.truncate(message.floor_char_boundary(MESSAGE_BYTES_MAX));
+                let start = history.last_start.unwrap_or(at);
+                keep_error(&mut history.errors, JobError { start, finish: at, sqlstate: Some(sqlstate), message });
+                history.failures += 1;
+                history.failures_in_a_row += 1;
+                let retries_max = u32::try_from(job.schedule.retries_max).unwrap_or_default();
+                job.is_scheduled &= retries_max == 0 || history.failures_in_a_row < retries_max;
+            }
+        }
+        self.put_job(job);
+        Ok(Reply::Done)
+    }
+
+    fn job(&self, id: JobId) -> Result<Job, Refusal> {
+        let missing = || Refusal::catalog("42704", format!("job {id} not found"));
+        self.jobs.get(&id).map(|job| Job::clone(job)).ok_or_else(missing)
+    }
+
+    pub(super) fn drop_jobs_of(&mut self, table: TableId) {
+        let jobs: Vec<JobId> = self.jobs.values().filter(|job| job.table == table).map(|job| job.id).collect();
+        jobs.into_iter().for_each(|id| self.remove_job(id));
+    }
+
+    fn remove_job(&mut self, id: JobId) {
+        self.jobs.remove(&id);
+        self.changed.insert(NounKey::Job(id));
+    }
+
+    pub(super) fn put_job(&mut self, job: Job) {
+        self.changed.insert(NounKey::Job(job.id));
+        self.jobs.insert(job.id, Arc::new(job));
+    }
+}
+
+fn keep_error(errors: &mut Vec<JobError>, error: JobError) {
+    errors.push(error);
+    errors.drain(..errors.len().saturating_sub(ERRORS_MAX));
+}
+
+/// Replaces the number of a table that the same batch created by the table's id.
+pub(super) fn name_created_table(job: &mut Job, created: &[TableId]) {
+    if let Some(id) = number_in_batch(job.table).and_then(|number| created.get(number)) {
+        job.table = *id;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::command::Command;
+    use meridian_proto::job::{JobHistory, Schedule};
+
+    use super::super::tests::{Lab, create_hypertable, create_table, start};
+    use super::*;
+
+    const JOB: JobId = JobId(FIRST_JOB);
+
+    fn new_job(table: TableId) -> Job {
+        let interval = meridian_proto::job::no_time();
+        let schedule = Schedule {
+            interval,
+            initial_start: None,
+            is_fixed: false,
+            time_zone: None,
+            runtime_max: interval,
+            retries_max: 2,
+            retry_period: interval,
+        };
+        let (procedure, config) = ("policy_retention".to_owned(), "{}".to_owned());
+        let history = JobHistory { next_start: Some(TimeUs(1)), ..JobHistory::default() };
+        Job { id: JOB, procedure, table, config, schedule, is_scheduled: true, history }
+    }
+
+    /// A catalog with a job and two nodes that could run it.
+    fn lab() -> Lab {
+        let mut lab = Lab::new(2);
+        lab.ok(create_table("cpu"));
+        lab.ok(create_hypertable("cpu", &[]));
+        assert_eq!(lab.ok(Command::AllocateJob), Reply::Job(JOB));
+        let job = new_job(lab.table("cpu").id);
+        lab.ok(Command::CreateJob(Box::new(job)));
+        lab
+    }
+
+    fn take(run: u64, node: u64) -> Command {
+        Command::StartJob { id: JOB, run, node: NodeId(node), at: TimeUs(10) }
+    }
+
+    fn finish(run: u64, failure: Option<&str>) -> Command {
+        let failure = failure.map(|text| JobFailure { sqlstate: "XX000".to_owned(), message: text.to_owned() });
+        Command::FinishJob { id: JOB, run, at: TimeUs(20), next_start: TimeUs(30), failure }
+    }
+
+    #[test]
+    fn one_node_has_each_run() {
+        let mut lab = lab();
+        lab.ok(take(1, 1));
+        lab.refused(take(1, 2), "40001", "could not serialize access: another node has run 1 of job 1000");
+        lab.refused(take(2, 2), "40001", "could not serialize access: another node has run 2 of job 1000");
+        lab.ok(finish(1, None));
+        lab.refused(finish(1, None), "40001", "could not serialize access: run 1 of job 1000 is over");
+        let history = lab.catalog.jobs[&JOB].history.clone();
+        assert_eq!((history.next_start, history.successes, history.lease), (Some(TimeUs(30)), 1, None));
+        lab.refused(take(1, 2), "40001", "could not serialize access: another node has run 1 of job 1000");
+        lab.ok(take(2, 2));
+    }
+
+    #[test]
+    fn a_lease_ends_with_its_process() {
+        let mut lab = lab();
+        lab.ok(take(1, 1));
+        lab.ok(start(NodeId(1), 2, "d:1"));
+        lab.ok(take(2, 2));
+        lab.refused(finish(1, None), "40001", "could not serialize access: run 1 of job 1000 is over");
+        let errors = lab.catalog.jobs[&JOB].history.errors.clone();
+        assert_eq!((errors.len(), errors[0].message.as_str()), (1, CRASH));
+        lab.ok(finish(2, None));
+    }
+
+    #[test]
+    fn a_job_that_fails_too_often_is_no_longer_scheduled() {
+        let mut lab = lab();
+        for run in 1..=2 {
+            assert!(lab.catalog.jobs[&JOB].is_scheduled);
+            lab.ok(take(run, 1));
+            lab.ok(finish(run, Some("no")));
+        }
+        let job = &lab.catalog.jobs[&JOB];
+        assert_eq!((job.is_scheduled, job.history.failures, job.history.errors.len()), (false, 2, 2));
+        lab.refused(take(3, 1), "40001", "could not serialize access: job 1000 is not scheduled any more");
+    }
+
+    #[test]
+    fn jobs_go_with_their_table_and_their_ids_are_not_given_again() {
+        let mut lab = lab();
+        let again = new_job(lab.table("cpu").id);
+        lab.refused(
+            Command::CreateJob(Box::new(again)),
+            "08P01",
+            "bad request: job 1000 has an id that was not given to it",
+        );
+        lab.ok(Command::DropTable { namespace: "public".into(), name: "cpu".into(), if_exists: false });
+        assert!(lab.catalog.jobs.is_empty());
+        lab.refused(Command::DropJob { id: JOB }, "42704", "job 1000 not found");
+        assert_eq!(lab.ok(Command::AllocateJob), Reply::Job(JobId(FIRST_JOB + 1)));
+    }
+}

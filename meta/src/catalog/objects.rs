@@ -1,0 +1,150 @@
+//! Sequences, views and schemas.
+
+use std::sync::Arc;
+
+use meridian_proto::catalog::{NounKey, number_in_batch};
+use meridian_proto::command::Reply;
+use meridian_proto::object::{Object, ObjectKind};
+use meridian_proto::{Refusal, TableId};
+
+use super::{Catalog, Outcome};
+
+impl Catalog {
+    pub(super) fn create_object(&mut self, mut object: Object, replaces: bool, if_not_exists: bool) -> Outcome {
+        if matches!(object.kind, ObjectKind::Schema) {
+            if self.has_schema(&object.name) {
+                let message = format!("schema \"{}\" already exists", object.name);
+                return if if_not_exists {
+                    Ok(Reply::Skipped(format!("{message}, skipping")))
+                } else {
+                    Err(Refusal::catalog("42P06", message))
+                };
+            }
+        } else if !self.has_schema(&object.namespace) {
+            return Err(Refusal::catalog("3F000", format!("schema \"{}\" does not exist", object.namespace)));
+        }
+        let holder = self.object_by_name(&object.namespace, &object.name).cloned();
+        let replaced = holder.as_ref().filter(|holder| {
+            replaces && matches!((&holder.kind, &object.kind), (ObjectKind::View(_), ObjectKind::View(_)))
+        });
+        if replaced.is_none() && (holder.is_some() || self.table_id(&object.namespace, &object.name).is_some()) {
+            let message = format!("relation \"{}\" already exists", object.name);
+            let is_owned = matches!(&object.kind, ObjectKind::Sequence(sequence) if sequence.owner.is_some());
+            if if_not_exists && is_owned {
+                // The table existed already, and the reply to its command says so.
+                return Ok(Reply::Done);
+            }
+            if if_not_exists {
+                return Ok(Reply::Skipped(format!("{message}, skipping")));
+            }
+            return Err(Refusal::catalog("42P07", message));
+        }
+        if let ObjectKind::Sequence(sequence) = &object.kind
+            && let Some((table, _)) = sequence.owner
+            && !self.tables.contains_key(&table)
+        {
+            return Err(Refusal::Conflict(format!("the table of sequence \"{}\" was dropped", object.name)));
+        }
+        object.oid = match replaced {
+            Some(replaced) => replaced.oid,
+            None => self.next_oid(),
+        };
+        self.put_object(object);
+        Ok(Reply::Done)
+    }
+
+    /// Replaces an object's definition, which may include its name.
+    pub(super) fn alter_object(&mut self, object: Object) -> Outcome {
+        let Some(was) = self.objects.get(&object.oid).cloned() else {
+            return Err(Refusal::Conflict(format!("\"{}\" was dropped", object.name)));
+        };
+        let is_same = was.namespace == object.namespace && was.name == object.name;
+        let is_taken = self.object_by_name(&object.namespace, &object.name).is_some()
+            || self.table_id(&object.namespace, &object.name).is_some();
+        if !is_same && is_taken {
+            return Err(Refusal::catalog("42P07", format!("relation \"{}\" already exists", object.name)));
+        }
+        self.put_object(object);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn drop_object(&mut self, oid: u32) -> Outcome {
+        let Some(object) = self.objects.get(&oid) else {
+            return Err(Refusal::Conflict("it was dropped by somebody else".to_owned()));
+        };
+        if matches!(object.kind, ObjectKind::Schema) {
+            let name = &object.name;
+            let is_used = self.tables.values().any(|table| table.namespace == *name)
+                || self.objects.values().any(|other| other.oid != oid && other.namespace == *name);
+            if is_used {
+                let message = format!("cannot drop schema {name} because other objects depend on it");
+                let hint = Some("Use DROP ... CASCADE to drop the dependent objects too.".to_owned());
+                return Err(Refusal::Catalog { sqlstate: "2BP01".to_owned(), message, hint });
+            }
+        }
+        self.remove_object(oid);
+        Ok(Reply::Done)
+    }
+
+    /// Gives out values of a sequence. This does not change the catalog's version, since no view needs the remaining
+    /// values.
+    pub(super) fn advance_sequence(&mut self, oid: u32, count: u64) -> Outcome {
+        let object = self.objects.get_mut(&oid).map(Arc::make_mut);
+        let Some(Object { name, kind: ObjectKind::Sequence(sequence), .. }) = object else {
+            return Err(Refusal::catalog("42P01", "the sequence does not exist any more"));
+        };
+        match sequence.take(count) {
+            Some(range) => Ok(Reply::Sequence(range)),
+            None => {
+                let (end, value) =
+                    if sequence.increment > 0 { ("maximum", sequence.max) } else { ("minimum", sequence.min) };
+                let message = format!("nextval: reached {end} value of sequence \"{name}\" ({value})");
+                Err(Refusal::catalog("2200H", message))
+            }
+        }
+    }
+
+    /// Drops the sequences that a table owns, together with the table.
+    pub(super) fn drop_owned_objects(&mut self, table: TableId) {
+        let is_owned = |object: &Arc<Object>| match &object.kind {
+            ObjectKind::Sequence(sequence) => sequence.owner.is_some_and(|(owner, _)| owner == table),
+            _ => false,
+        };
+        let owned: Vec<u32> =
+            self.objects.values().filter(|object| is_owned(object)).map(|object| object.oid).collect();
+        owned.into_iter().for_each(|oid| self.remove_object(oid));
+    }
+
+    fn remove_object(&mut self, oid: u32) {
+        self.objects.remove(&oid);
+        self.changed.insert(NounKey::Object(oid));
+        self.forget_access(oid);
+    }
+
+    pub(super) fn has_schema(&self, name: &str) -> bool {
+        let is_it = |object: &Arc<Object>| object.name == name && matches!(object.kind, ObjectKind::Schema);
+        name == super::tables::PUBLIC || self.objects.values().any(is_it)
+    }
+
+    pub(super) fn object_by_name(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
+        let is_it = |object: &&Arc<Object>| {
+            object.namespace == namespace && object.name == name && !matches!(object.kind, ObjectKind::Schema)
+        };
+        self.objects.values().find(is_it)
+    }
+
+    pub(super) fn put_object(&mut self, object: Object) {
+        self.changed.insert(NounKey::Object(object.oid));
+        self.objects.insert(object.oid, Arc::new(object));
+    }
+}
+
+/// Replaces the number of a table that the same batch created by the table's id.
+pub(super) fn name_created_owner(object: &mut Object, created: &[TableId]) {
+    if let ObjectKind::Sequence(sequence) = &mut object.kind
+        && let Some((table, _)) = &mut sequence.owner
+        && let Some(id) = number_in_batch(*table).and_then(|number| created.get(number))
+    {
+        *table = *id;
+    }
+}

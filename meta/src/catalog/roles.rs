@@ -1,0 +1,227 @@
+//! Roles and privileges. Gateways check privileges; the catalog keeps owners, grants and roles consistent.
+
+use std::sync::Arc;
+
+use meridian_proto::catalog::NounKey;
+use meridian_proto::command::Reply;
+use meridian_proto::object::ObjectKind;
+use meridian_proto::role::{
+    Access, AccessChange, BOOTSTRAP, BOOTSTRAP_NAME, DATABASE_OID, EVERYBODY, ObjectName, PREDEFINED,
+    PUBLIC_SCHEMA_OID, Role,
+};
+use meridian_proto::{Refusal, RoleId};
+
+use super::tables::PUBLIC;
+use super::{Catalog, Outcome};
+
+impl Catalog {
+    pub(super) fn create_role(&mut self, mut role: Role) -> Outcome {
+        self.check_role_name(&role)?;
+        self.check_members(&role)?;
+        role.id = RoleId(self.next_oid());
+        role.revision = 0;
+        self.put_role(role);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn alter_role(&mut self, mut role: Role) -> Outcome {
+        let was = match self.roles.get(&role.id) {
+            Some(was) => Role::clone(was),
+            None if role.id == BOOTSTRAP => Role::bootstrap(),
+            None => return Err(Refusal::catalog("42704", format!("role \"{}\" does not exist", role.name))),
+        };
+        if was.revision != role.revision {
+            return Err(Refusal::Conflict(format!("role \"{}\" was changed", was.name)));
+        }
+        if was.name != role.name {
+            self.check_role_name(&role)?;
+        }
+        self.check_members(&role)?;
+        role.revision += 1;
+        self.put_role(role);
+        Ok(Reply::Done)
+    }
+
+    /// Refuses while the role owns something or has a privilege, as PostgreSQL does.
+    pub(super) fn drop_role(&mut self, id: RoleId) -> Outcome {
+        let Some(role) = self.roles.get(&id).cloned() else {
+            return Err(Refusal::catalog("42704", format!("role {id} does not exist")));
+        };
+        if id == BOOTSTRAP {
+            let message = format!("cannot drop role {} because it is required by the database system", role.name);
+            return Err(Refusal::catalog("2BP01", message));
+        }
+        let names = |access: &Access| access.owner == id || access.grants.iter().any(|grant| grant.grantee == id);
+        if self.access.values().any(|access| names(access)) {
+            let message = format!("role \"{}\" cannot be dropped because some objects depend on it", role.name);
+            let hint = Some("Use REASSIGN OWNED BY and DROP OWNED BY first.".to_owned());
+            return Err(Refusal::Catalog { sqlstate: "2BP01".to_owned(), message, hint });
+        }
+        self.roles.remove(&id);
+        self.changed.insert(NounKey::Role(id));
+        let concerned = |role: &&Arc<Role>| {
+            role.member_of.iter().any(|group| group.role == id)
+                || role.defaults.iter().any(|default| default.grant.grantee == id)
+        };
+        let others: Vec<_> = self.roles.values().filter(concerned).cloned().collect();
+        for other in others {
+            let mut other = Role::clone(&other);
+            other.member_of.retain(|group| group.role != id);
+            other.defaults.retain(|default| default.grant.grantee != id);
+            other.revision += 1;
+            self.put_role(other);
+        }
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn change_access(&mut self, object: &ObjectName, change: AccessChange) -> Outcome {
+        let oid = self.oid_of(object)?;
+        let role = match change {
+            AccessChange::Own(role) => role,
+            AccessChange::Grant(grant) | AccessChange::Revoke { grant, .. } => grant.grantee,
+        };
+        let is_everybody = role == EVERYBODY && !matches!(change, AccessChange::Own(_));
+        if !is_everybody && !self.has_role(role) {
+            return Err(Refusal::catalog("42704", format!("role {role} does not exist")));
+        }
+        let mut access = self.access.get(&oid).map_or_else(|| Access::initial(oid), |access| Access::clone(access));
+        access.change(change);
+        self.put_access(access);
+        Ok(Reply::Done)
+    }
+
+    fn oid_of(&self, object: &ObjectName) -> Result<u32, Refusal> {
+        match object {
+            ObjectName::Database => Ok(DATABASE_OID),
+            ObjectName::Schema(name) if name == PUBLIC => Ok(PUBLIC_SCHEMA_OID),
+            ObjectName::Schema(name) => {
+                let is_it = |object: &&Arc<_>| self.is_schema(object, name);
+                let found = self.objects.values().find(is_it).map(|object| object.oid);
+                found.ok_or_else(|| Refusal::catalog("3F000", format!("schema \"{name}\" does not exist")))
+            }
+            ObjectName::Relation { namespace, name } => {
+                let table = self.table_id(namespace, name).map(|id| id.0);
+                let object = || self.object_by_name(namespace, name).map(|object| object.oid);
+                let missing = || Refusal::catalog("42P01", format!("relation \"{name}\" does not exist"));
+                table.or_else(object).ok_or_else(missing)
+            }
+        }
+    }
+
+    fn is_schema(&self, object: &meridian_proto::object::Object, name: &str) -> bool {
+        matches!(object.kind, ObjectKind::Schema) && object.name == name
+    }
+
+    fn has_role(&self, id: RoleId) -> bool {
+        id == BOOTSTRAP || self.roles.contains_key(&id) || PREDEFINED.iter().any(|(known, _)| *known == id)
+    }
+
+    fn check_role_name(&self, role: &Role) -> Result<(), Refusal> {
+        let name = role.name.as_str();
+        if name.is_empty() {
+            return Err(Refusal::catalog("42601", "zero-length delimited identifier"));
+        }
+        if name.starts_with("pg_") || ["public", "none"].contains(&name) {
+            return Err(Refusal::catalog("42939", format!("role name \"{name}\" is reserved")));
+        }
+        let is_bootstrap = name == BOOTSTRAP_NAME && !self.roles.contains_key(&BOOTSTRAP);
+        if is_bootstrap || self.roles.values().any(|other| other.name == name && other.id != role.id) {
+            return Err(Refusal::catalog("42710", format!("role \"{name}\" already exists")));
+        }
+        Ok(())
+    }
+
+    /// Groups must exist, and no role may be a member of itself.
+    fn check_members(&self, role: &Role) -> Result<(), Refusal> {
+        for group in &role.member_of {
+            if !self.has_role(group.role) {
+                return Err(Refusal::catalog("42704", format!("role {} does not exist", group.role)));
+            }
+            if role.id != RoleId(0) && self.is_member(group.role, role.id) {
+                let other = self.roles.get(&group.role).map_or("", |group| group.name.as_str());
+                let message = format!("role \"{}\" is a member of role \"{other}\"", role.name);
+                return Err(Refusal::catalog("0LP01", message));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether `role` is `group`, or a member of it by any way. Roles have no circles, so this ends.
+    fn is_member(&self, role: RoleId, group: RoleId) -> bool {
+        role == group
+            || self.roles.get(&role).is_some_and(|role| role.member_of.iter().any(|of| self.is_member(of.role, group)))
+    }
+
+    pub(super) fn put_role(&mut self, role: Role) {
+        self.changed.insert(NounKey::Role(role.id));
+        self.roles.insert(role.id, Arc::new(role));
+    }
+
+    pub(super) fn put_access(&mut self, access: Access) {
+        self.changed.insert(NounKey::Access(access.object));
+        self.access.insert(access.object, Arc::new(access));
+    }
+
+    /// Owner and grants of an object that is removed.
+    pub(super) fn forget_access(&mut self, oid: u32) {
+        if self.access.remove(&oid).is_some() {
+            self.changed.insert(NounKey::Access(oid));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::role::{Grant, Membership, Privileges};
+
+    use super::*;
+
+    fn role(name: &str, groups: &[u32]) -> Role {
+        let member = |id: &u32| Membership { role: RoleId(*id), is_admin: false };
+        Role { name: name.to_owned(), member_of: groups.iter().map(member).collect(), ..Role::default() }
+    }
+
+    fn state(outcome: Outcome) -> String {
+        match outcome {
+            Err(Refusal::Catalog { sqlstate, .. }) => sqlstate,
+            Err(Refusal::Conflict(_)) => "conflict".to_owned(),
+            other => format!("{other:?}"),
+        }
+    }
+
+    #[test]
+    fn a_role_exists_once_and_goes_when_nothing_depends_on_it() {
+        let mut catalog = Catalog::default();
+        catalog.create_role(role("app", &[])).unwrap();
+        let id = catalog.roles.keys().next().copied().unwrap();
+        for name in ["app", "meridian", "pg_x", "public"] {
+            assert!(catalog.create_role(role(name, &[])).is_err(), "{name}");
+        }
+        let grant = Grant { grantee: id, privileges: Privileges::CREATE, grantable: Privileges::NONE };
+        catalog.change_access(&ObjectName::Database, AccessChange::Grant(grant)).unwrap();
+        assert_eq!(state(catalog.drop_role(id)), "2BP01");
+        let revoke = AccessChange::Revoke { grant, options_only: false };
+        catalog.change_access(&ObjectName::Database, revoke).unwrap();
+        catalog.create_role(role("one", &[id.0])).unwrap();
+        catalog.drop_role(id).unwrap();
+        assert!(catalog.roles.values().all(|role| role.member_of.is_empty()), "members of a dropped role are free");
+    }
+
+    #[test]
+    fn no_role_is_a_member_of_itself() {
+        let mut catalog = Catalog::default();
+        catalog.create_role(role("a", &[])).unwrap();
+        let a = Role::clone(catalog.roles.values().next().unwrap());
+        catalog.create_role(role("b", &[a.id.0])).unwrap();
+        let b = catalog.roles.values().next_back().unwrap().id;
+        assert_eq!(state(catalog.alter_role(Role { member_of: role("", &[b.0]).member_of, ..a })), "0LP01");
+    }
+
+    #[test]
+    fn two_changes_at_once_do_not_overwrite_each_other() {
+        let mut catalog = Catalog::default();
+        catalog.alter_role(Role { can_login: false, ..Role::bootstrap() }).unwrap();
+        assert_eq!(state(catalog.alter_role(Role::bootstrap())), "conflict");
+        assert_eq!(state(catalog.drop_role(BOOTSTRAP)), "2BP01");
+    }
+}

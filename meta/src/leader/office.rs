@@ -1,0 +1,146 @@
+//! Lets a leader step aside when it should not lead: it has lost its quorum, or its disk is full. It then rests: it
+//! sends the other members nothing until they have elected another leader.
+
+use std::time::Duration;
+
+use tokio::time::{Instant, MissedTickBehavior};
+use tracing::warn;
+
+use super::TICK;
+use crate::raft::Group;
+
+/// Pause after a handover that no other member took. During a handover there are no timestamps.
+const HANDOVER_AGAIN: Duration = Duration::from_secs(60);
+
+/// Runs as long as the member does. `is_unfit`: this member leads, and another one could do it better.
+pub async fn hold(group: &Group, is_unfit: impl Fn() -> bool) {
+    let mut ticks = tokio::time::interval(TICK);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let lease_length = group.intervals().election_max * 2;
+    let mut lease = Lease::new(lease_length, Instant::now());
+    let mut handover = Handover::new(lease_length * 3);
+    let mut was_resting = false;
+    loop {
+        ticks.tick().await;
+        let now = Instant::now();
+        let has_lease = lease.step(group.quorum_silence(), now);
+        let hands_over = handover.step(is_unfit(), now);
+        let is_resting = !has_lease || hands_over;
+        if is_resting != was_resting {
+            was_resting = is_resting;
+            warn!(is_resting, has_lease, hands_over, "the meta leader changes between work and rest");
+        }
+        group.set_resting(is_resting);
+    }
+}
+
+/// The leader's lease. This version of Raft has no check of the quorum by the leader, and no pre-vote. So a leader that
+/// reaches its followers but does not receive their answers would keep them from electing another one for ever.
+struct Lease {
+    length: Duration,
+    is_sending: bool,
+    /// When heartbeats were last stopped or resumed.
+    since: Instant,
+}
+
+impl Lease {
+    fn new(length: Duration, now: Instant) -> Self {
+        Self { length, is_sending: true, since: now }
+    }
+
+    /// Whether the leader may send from now on. `silence`: time since a quorum last answered.
+    fn step(&mut self, silence: Option<Duration>, now: Instant) -> bool {
+        let is_lost = silence.is_some_and(|silence| silence > self.length);
+        let elapsed = now.duration_since(self.since);
+        let changes = match self.is_sending {
+            // Resumed heartbeats need time to be answered.
+            true => is_lost && elapsed > self.length,
+            // After the time of an election the leader tries again: there may have been no quorum to elect another
+            // one.
+            false => !is_lost || elapsed > self.length * 3,
+        };
+        if changes {
+            *self = Self { length: self.length, is_sending: !self.is_sending, since: now };
+        }
+        self.is_sending
+    }
+}
+
+/// Handover of a leader whose disk is full. It rests, so that the others elect a leader that can accept new data. This
+/// version of Raft has no transfer of leadership.
+struct Handover {
+    /// Length of one rest: the time of an election.
+    length: Duration,
+    resting_since: Option<Instant>,
+    not_before: Option<Instant>,
+}
+
+impl Handover {
+    fn new(length: Duration) -> Self {
+        Self { length, resting_since: None, not_before: None }
+    }
+
+    fn is_resting(&self) -> bool {
+        self.resting_since.is_some()
+    }
+
+    /// Whether the leader rests from now on. `is_unfit`: this member leads, and another one could do it better.
+    fn step(&mut self, is_unfit: bool, now: Instant) -> bool {
+        let Some(since) = self.resting_since else {
+            let may_rest = self.not_before.is_none_or(|not_before| now >= not_before);
+            self.resting_since = (is_unfit && may_rest).then_some(now);
+            return self.is_resting();
+        };
+        if !is_unfit {
+            self.resting_since = None;
+        } else if now.duration_since(since) > self.length {
+            // No other member was elected. A leader that accepts little is better than none.
+            self.resting_since = None;
+            self.not_before = Some(now + HANDOVER_AGAIN);
+        }
+        self.is_resting()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_leader_without_quorum_stops_its_heartbeats_and_tries_again_later() {
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
+        let mut lease = Lease::new(second, start);
+        assert!(lease.step(None, start + 9 * second), "it leads nobody");
+        assert!(lease.step(Some(second), start + 9 * second));
+        assert!(!lease.step(Some(2 * second), start + 10 * second));
+        assert!(!lease.step(Some(3 * second), start + 11 * second));
+        assert!(lease.step(Some(6 * second), start + 14 * second));
+        assert!(lease.step(Some(7 * second), start + 15 * second), "the answer is on its way");
+        assert!(!lease.step(Some(8 * second), start + 16 * second));
+        assert!(lease.step(Some(second), start + 17 * second), "it is heard again");
+    }
+
+    #[test]
+    fn a_leader_on_a_full_disk_rests_until_another_one_leads() {
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
+        let mut handover = Handover::new(4 * second);
+        assert!(!handover.step(false, start));
+        assert!(handover.step(true, start + second));
+        assert!(handover.step(true, start + 5 * second), "there is an election");
+        assert!(!handover.step(false, start + 6 * second), "it follows");
+        assert!(handover.step(true, start + 7 * second), "it leads again");
+    }
+
+    #[test]
+    fn a_leader_in_whose_place_nobody_comes_goes_on_for_a_while() {
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
+        let mut handover = Handover::new(4 * second);
+        assert!(handover.step(true, start));
+        assert!(!handover.step(true, start + 5 * second));
+        assert!(!handover.step(true, start + 4 * second + HANDOVER_AGAIN));
+        assert!(handover.step(true, start + 5 * second + HANDOVER_AGAIN));
+    }
+}
