@@ -1,14 +1,15 @@
-//! Measures segments on rows of the TSBS "cpu-only" shape: a timestamptz every 10 seconds, 10 text tags that are constant
-//! for a host, 10 metrics that walk between 0 and 100 with normal steps.
+//! Measures segments on rows of the TSBS "cpu-only" shape: a timestamptz every 10 seconds, 10 text tags that are
+//! constant for a host, 10 metrics that walk between 0 and 100 with normal steps.
 //!
 //! ```text
 //! cargo run --release -p meridian-engine --example segment_speed -- [hosts] [rows per host]
 //! ```
 //!
-//! Prints, for metrics as whole numbers (as TSBS cuts them), with two decimals, and as full doubles (those with a clock
-//! that jitters by milliseconds): bytes per row and rows per second on one core, then the same column by column, all ten
-//! metrics together, what pieces and their statistics take, and how long one host and one hour of two columns take with all
-//! pages in the cache. Encoding goes into a file in memory; decoding verifies checksums, as always.
+//! Prints figures for metrics as whole numbers (as TSBS cuts them), with two decimals, and as full doubles (with a
+//! clock that jitters by milliseconds). First come bytes per row and rows per second on one core, then the same for
+//! single columns. All ten metrics together, and the size of pieces with their statistics, follow. Last comes the time
+//! for one host and one hour of two columns with all pages in the cache. Encoding writes to a file in memory; decoding
+//! verifies checksums, as always.
 
 use std::hint::black_box;
 use std::path::Path;
@@ -106,7 +107,7 @@ fn measure(name: &str, hosts: usize, rows_per_host: usize, metrics: Metrics) {
     measure_reads(&schema, reader, rows, hosts);
 }
 
-/// Prints what ten metrics and narrow reads take.
+/// Prints the cost of ten metrics, and of narrow reads.
 fn measure_reads(
     schema: &TableSchema,
     reader: SegmentReader<<SimulatedDisk as Disk>::File>,
@@ -147,7 +148,7 @@ fn measure_reads(
             for bounds in &looks {
                 for row_group in reader.prune(schema, bounds) {
                     let (reader, cache) = (&reader, &leaf_cache);
-                    let scan = RowGroupScan { reader, row_group, schema, bounds, view: None, cache };
+                    let scan = RowGroupScan { reader, row_group, schema, bounds, view: None, hidden: None, cache };
                     found += black_box(block_on(scan.rows(&columns, &[])).expect("read")).rows;
                 }
             }
@@ -159,7 +160,7 @@ fn measure_reads(
     }
 }
 
-/// One host and one hour.
+/// Bounds for one host and one hour.
 fn look(host: usize, hour: usize, shift: i64) -> [Bound; 2] {
     let name = Some(Value::Bytes(format!("host_{host:05}").into_bytes()));
     let first = START + hour as i64 * 3_600_000_000 + shift;
@@ -241,7 +242,7 @@ fn batch(schema: &TableSchema, random: &mut ChaCha8Rng, host: usize, rows: usize
     RecordBatch::try_new(schema.arrow(), columns).expect("columns of the schema")
 }
 
-/// Box-Muller.
+/// A normally distributed number (Box-Muller).
 fn normal(random: &mut ChaCha8Rng) -> f64 {
     let (a, b) = (1.0 - random.random::<f64>(), random.random::<f64>());
     (-2.0 * a.ln()).sqrt() * (std::f64::consts::TAU * b).cos()

@@ -1,6 +1,6 @@
-//! Bytes from anywhere, as everything that the engine reads from a disk. Each function takes any bytes; nothing may come
-//! of them but a value or an error, within the memory that is stated. Called by the fuzz targets (`fuzz/`) and by the
-//! tests that replay their corpora.
+//! Entry points for arbitrary bytes, one for everything that the engine reads from a disk. Each function accepts any
+//! bytes: the result must be a value or an error, within the memory that is stated. The fuzz targets (`fuzz/`) call
+//! them, and so do the tests that replay their corpora.
 
 pub use crate::segment::{
     decode_arbitrary, footer_arbitrary, pieces_arbitrary, round_trip_arbitrary, segment_arbitrary,
@@ -14,7 +14,8 @@ use arrow::datatypes::{DataType, Field, Schema, SchemaRef, TimeUnit};
 use bytes::Bytes;
 use meridian_proto::rows::{decode_rows, encode_rows};
 
-/// Decodes the bytes as rows of the wire and the log. What decodes is sound, and the same after another round.
+/// Decodes the bytes as rows of the wire and the log. Decoded rows must be valid, and the same after another round
+/// trip.
 pub fn rows_arbitrary(bytes: &[u8]) {
     let schema = rows_schema();
     let Ok(batch) = decode_rows(&Bytes::copy_from_slice(bytes), &schema) else { return };
@@ -26,7 +27,7 @@ pub fn rows_arbitrary(bytes: &[u8]) {
     assert!(batch.columns().iter().zip(again.columns()).all(|(a, b)| a.to_data() == b.to_data()), "{batch:?}");
 }
 
-/// Of the rows that are tried: one column for each way in which Arrow lays values out.
+/// Schema of these rows: one column for each memory layout of Arrow.
 pub fn rows_schema() -> SchemaRef {
     let item = Arc::new(Field::new("item", DataType::Int32, true));
     Arc::new(Schema::new(vec![

@@ -25,8 +25,8 @@ pub enum DiskError {
     DiskFull { operation: &'static str, path: PathBuf },
     #[error("{} does not exist", path.display())]
     NotFound { path: PathBuf },
-    /// What the disk holds is unknown from here on: pages may have been dropped, a second sync would lie. The owner of
-    /// the shard ends the process.
+    /// Unknown contents on the disk: the kernel may have dropped pages, and a second sync would wrongly succeed. The
+    /// owner of the shard ends the process.
     #[error("could not sync {}: {source}", path.display())]
     SyncFailed { path: PathBuf, source: io::Error },
     #[error("could not {operation} {}: {source}", path.display())]
@@ -34,7 +34,7 @@ pub enum DiskError {
 }
 
 impl DiskError {
-    /// Sorts an error of the operating system.
+    /// Classifies an error of the operating system.
     #[must_use]
     pub fn of(operation: &'static str, path: &Path, source: io::Error) -> Self {
         let path = path.to_owned();
@@ -161,7 +161,7 @@ pub async fn fill_zero(file: &impl DiskFile, start: u64, end: u64) -> Result<(),
     Ok(())
 }
 
-/// Writes a small file so that after a power cut either the old or the new contents stand under its name.
+/// Writes a small file so that after a power cut its name has either the old or the new contents.
 pub async fn replace<D: Disk>(disk: &D, directory: &Path, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let temporary = directory.join(format!("{name}.tmp"));
     let file = disk.create(&temporary).await?;

@@ -6,10 +6,10 @@ use meridian_proto::Refusal;
 
 use crate::disk::DiskError;
 
-/// Why the engine could not do something. What a caller can act on travels as [`Refusal`].
+/// An error of the engine. An error that the caller can act on is a [`Refusal`] instead.
 #[derive(Debug, thiserror::Error)]
 pub enum EngineError {
-    /// Stored bytes are not what was written.
+    /// Stored bytes differ from what was written.
     #[error("{} is damaged at byte {position}: {reason}", path.display())]
     Corruption { path: PathBuf, position: u64, reason: String },
     /// The folder belongs to another cluster, node or shard. Nothing in it was touched.
@@ -20,13 +20,13 @@ pub enum EngineError {
     NewerFormat { path: PathBuf, found: u32, known: u32 },
     #[error(transparent)]
     Disk(#[from] DiskError),
-    /// Rows that cannot be put into a segment: a broken promise of ours.
+    /// Rows that cannot be stored in a segment: a bug of ours.
     #[error("rows cannot be stored: {0}")]
     Rows(String),
-    /// A segment whose rows are not sorted as its manifest says; they are as good as any, but cannot be merged as they are.
+    /// A segment whose rows are not sorted as its manifest says. The rows can be read, but not merged without a sort.
     #[error("rows of {} are not in the order that its manifest names", path.display())]
     OutOfOrder { path: PathBuf },
-    /// Background work that gave way: the shard closes, or the chunk goes.
+    /// Background work that was cancelled because the shard closes or the chunk is removed.
     #[error("interrupted: {0}")]
     Interrupted(&'static str),
 }
@@ -37,7 +37,7 @@ impl EngineError {
         Self::Corruption { path: path.to_owned(), position, reason: reason.into() }
     }
 
-    /// Whether nothing but space is missing: the same may work later.
+    /// Whether only disk space is missing, so that a retry may succeed later.
     #[must_use]
     pub fn is_disk_full(&self) -> bool {
         matches!(self, Self::Disk(DiskError::DiskFull { .. }))

@@ -11,7 +11,7 @@ use std::path::{Path, PathBuf};
 use meridian_proto::{ChunkId, SegmentId};
 
 pub const MANIFEST_NAME: &str = "MANIFEST";
-/// A file that was being written when the process ended; worth nothing.
+/// Suffix of a file that is still being written. After a crash such a file is useless.
 pub const TEMPORARY_SUFFIX: &str = ".tmp";
 
 #[must_use]

@@ -1,7 +1,7 @@
-//! The storage engine of one shard. A write becomes a record of its chunk's log (`replica`), goes into the shard's WAL
-//! (`wal`), is acknowledged after the group commit's fdatasync, lands in the chunk's memtable (`memtable`) and is flushed
-//! into a segment (`segment`) that the chunk's manifest (`manifest`) names. [`shard`] drives all of it on one glommio
-//! executor; nothing here knows tokio, DataFusion or SQL.
+//! The storage engine of one shard. A write becomes a record of its chunk's log (`replica`) in the shard's WAL (`wal`),
+//! and is acknowledged after the group commit's fdatasync. Its rows enter the chunk's memtable (`memtable`). A flush
+//! turns them into a segment (`segment`) that the chunk's manifest (`manifest`) names. [`shard`] drives all of this on
+//! one glommio executor; nothing here knows tokio, DataFusion or SQL.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -16,6 +16,10 @@ pub mod order;
 
 pub mod stored;
 pub mod visibility;
+
+pub mod deletion;
+
+pub mod settled;
 
 pub mod record;
 pub mod replica;
@@ -37,13 +41,16 @@ pub mod arbitrary;
 #[cfg(test)]
 mod testing;
 
+pub use deletion::DeletedRows;
 pub use disk::{Disk, DiskError, DiskFile, GlommioDisk, SimulatedDisk};
 pub use error::EngineError;
 pub use leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, SeriesTest, Want};
 pub use replica::{Answer, Decide, Decision, Question, Resolve, WriteMode};
 pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series, SortColumn, SortKey, Top, Value};
+pub use settled::Settled;
 pub use shard::{
-    ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy,
-    RecoveryReport, ScanStream, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, Write, Written,
+    ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome, CompressionOrder, DecompressOutcome, OpenStage, OrderBy,
+    RecoveryReport, ScanMemory, ScanStream, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, Unread,
+    Verdict, Write, Written,
 };
 pub use statistics::{Answered, Fact, Facts};

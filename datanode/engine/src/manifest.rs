@@ -1,5 +1,5 @@
-//! What a chunk consists of as of one position of its log: segments, staged runs, decisions, dedupe window, schemas.
-//! Replaced as a whole; recovery starts from it and folds the WAL's later records.
+//! Contents of a chunk at one position of its log: segments, staged runs, decisions, dedupe window, schemas. The file
+//! is replaced as a whole. Recovery starts from it and folds the later records of the WAL.
 //!
 //! ```text
 //! offset  size  field (little endian)
@@ -12,47 +12,68 @@
 //!     48     8  length of the payload in bytes
 //!     56     4  CRC-32C of the payload
 //!     60     4  zero
-//!     64     -  payload: ManifestV2 (rkyv), in version 1 ManifestV1; then zeros up to the end of the block
+//!     64     -  payload: ManifestV3 (rkyv), in version 2 ManifestV2; then zeros up to the end of the block
 //! ```
 
-mod v1;
+mod v2;
 
 use std::path::Path;
+use std::sync::Arc;
 
 use meridian_proto::{ChunkId, ClusterId, ColumnId, CommandId, NodeId, SegmentId, Ts};
 use meridian_proto::{Epoch, Lsn, ProducerId, Sequence, TransactionId};
 use rkyv::{Archive, Deserialize, Serialize};
 
+use crate::deletion::{DeletedRows, Deletion};
 use crate::disk::{self, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout::MANIFEST_NAME;
 use crate::order::{OrderColumn, RowOrder};
 use crate::replica::{Phase, Piece, ReplicaState, Transaction};
+use crate::settled::Settled;
 use crate::stored::{self, SchemaV1, SortKeyV1};
 
-pub const MANIFEST_FORMAT_VERSION: u32 = 2;
+pub const MANIFEST_FORMAT_VERSION: u32 = 3;
+/// The oldest version that a release wrote.
+const MANIFEST_FORMAT_OLDEST: u32 = 2;
 const MAGIC: &[u8; 8] = b"MERIDMAN";
 const HEADER_BYTES: usize = 64;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct ManifestV2 {
+pub struct ManifestV3 {
     pub table: u32,
-    /// All versions that rows in the WAL may have, oldest first; the last one is current.
+    /// Schema versions that rows in the WAL may have, oldest first; the last one is current.
     pub schemas: Vec<SchemaV1>,
     pub sort: SortKeyV1,
     pub epoch: u64,
-    /// Everything up to this position is in here.
+    /// Last log position that this manifest covers.
     pub flushed_upto: u64,
-    /// Numbers from here on were never used for a segment.
+    /// Least segment number that was never used.
     pub segment_next: u64,
-    /// In order of arrival.
+    /// Segments in order of arrival.
     pub segments: Vec<SegmentV2>,
-    pub low_waters: Vec<LowWaterV1>,
+    pub settled: Vec<SettledV3>,
     pub transactions: Vec<TransactionV1>,
-    /// How the chunk is compressed; its segments say which of them are.
+    /// Settings of the chunk's compression; `is_compressed` tells which segments are compressed.
     pub compression: Option<CompressionV2>,
-    /// Commit timestamps of rows up to here were dropped: no snapshot below it can be read (R24).
+    /// Greatest commit timestamp that was dropped from rows: no snapshot below it can be read (R24).
     pub history_upto: u64,
+    /// Deletions in order of arrival.
+    pub deletions: Vec<DeletionV3>,
+}
+
+/// A statement's deletion whose rows are still in segments.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct DeletionV3 {
+    pub producer: u64,
+    pub sequence: u64,
+    pub command: u32,
+    pub snapshot: u64,
+    /// Absent while the transaction is undecided.
+    pub commit: Option<u64>,
+    pub time: Option<(i64, i64)>,
+    /// Absent: all rows of the time range.
+    pub hashes: Option<Vec<u128>>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -63,7 +84,7 @@ pub struct SegmentV2 {
     pub commits: Option<(u64, u64)>,
     /// Range of the time column, both ends inclusive; absent when it is not known or all are NULL.
     pub time: Option<(i64, i64)>,
-    /// Of a staged run: whose it is, and its commit timestamp once it is decided.
+    /// Transaction of a staged run, with its commit timestamp once it is decided; absent for other segments.
     pub run: Option<RunV1>,
     pub order: OrderV2,
     pub is_compressed: bool,
@@ -72,11 +93,11 @@ pub struct SegmentV2 {
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct CompressionV2 {
     pub order: OrderV2,
-    /// Bytes of the segments that the compressed ones were made from.
+    /// Size of the segments that the compressed ones were made from.
     pub bytes_before: u64,
 }
 
-/// A [`RowOrder`].
+/// A [`RowOrder`] as it is stored.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct OrderV2 {
     pub segment_by: Vec<u16>,
@@ -99,9 +120,11 @@ pub struct RunV1 {
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct LowWaterV1 {
+pub struct SettledV3 {
     pub producer: u64,
-    pub sequence: u64,
+    pub below: u64,
+    /// Open sequences below `below`.
+    pub open: Vec<u64>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -128,7 +151,7 @@ pub struct PieceV1 {
     pub is_one_phase: bool,
 }
 
-/// Whose a manifest is.
+/// Owner of a manifest, checked when the file is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ManifestOwner {
     pub cluster: ClusterId,
@@ -141,7 +164,7 @@ pub async fn store<D: Disk>(
     disk: &D,
     directory: &Path,
     owner: ManifestOwner,
-    manifest: &ManifestV2,
+    manifest: &ManifestV3,
 ) -> Result<(), EngineError> {
     disk::replace(disk, directory, MANIFEST_NAME, &encode(owner, manifest)).await?;
     Ok(())
@@ -152,7 +175,7 @@ pub async fn load<D: Disk>(
     disk: &D,
     directory: &Path,
     owner: ManifestOwner,
-) -> Result<Option<ManifestV2>, EngineError> {
+) -> Result<Option<ManifestV3>, EngineError> {
     let path = directory.join(MANIFEST_NAME);
     let file = match disk.open(&path).await {
         Ok(file) => file,
@@ -164,11 +187,11 @@ pub async fn load<D: Disk>(
     decode(&bytes, owner, &path).map(Some)
 }
 
-fn encode(owner: ManifestOwner, manifest: &ManifestV2) -> Vec<u8> {
+fn encode(owner: ManifestOwner, manifest: &ManifestV3) -> Vec<u8> {
     frame(owner, MANIFEST_FORMAT_VERSION, &stored::to_bytes(manifest))
 }
 
-/// The file of a manifest with this payload.
+/// The bytes of a manifest file with this payload.
 pub(crate) fn frame(owner: ManifestOwner, version: u32, payload: &[u8]) -> Vec<u8> {
     let mut bytes = vec![0; HEADER_BYTES];
     bytes[0..8].copy_from_slice(MAGIC);
@@ -188,7 +211,7 @@ fn header_checksum(bytes: &[u8]) -> u32 {
     crc32c::crc32c_append(crc32c::crc32c(&bytes[0..12]), &bytes[16..HEADER_BYTES])
 }
 
-fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<ManifestV2, EngineError> {
+fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<ManifestV3, EngineError> {
     let damage = |position: usize, reason: &str| EngineError::corruption(path, position as u64, reason);
     let Some(header) = bytes.first_chunk::<HEADER_BYTES>() else { return Err(damage(0, "the file is cut off")) };
     let half = |at: usize| u32::from_le_bytes([header[at], header[at + 1], header[at + 2], header[at + 3]]);
@@ -199,6 +222,9 @@ fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<ManifestV2,
     if half(8) > MANIFEST_FORMAT_VERSION {
         let (found, known) = (half(8), MANIFEST_FORMAT_VERSION);
         return Err(EngineError::NewerFormat { path: path.to_owned(), found, known });
+    }
+    if half(8) < MANIFEST_FORMAT_OLDEST {
+        return Err(damage(8, &format!("no release wrote version {}", half(8))));
     }
     let cluster = ClusterId(u128::from(word(16)) | u128::from(word(24)) << 64);
     let found = ManifestOwner { cluster, node: NodeId(word(32)), chunk: ChunkId(word(40)) };
@@ -214,32 +240,38 @@ fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<ManifestV2,
         return Err(damage(HEADER_BYTES, "payload checksum mismatch"));
     }
     let manifest = match half(8) {
-        1 => stored::from_bytes(payload).map(v1::ManifestV1::upgrade),
+        MANIFEST_FORMAT_OLDEST => stored::from_bytes(payload).map(v2::ManifestV2::upgrade),
         _ => stored::from_bytes(payload),
     };
     manifest.map_err(|reason| damage(HEADER_BYTES, &reason))
 }
 
-impl ManifestV2 {
-    /// The core's state as of `flushed_upto`.
+impl ManifestV3 {
+    /// State of the replica's core at position `flushed_upto`.
     #[must_use]
     pub fn replica_state(&self) -> ReplicaState {
-        let low_water = |low: &LowWaterV1| (ProducerId(low.producer), Sequence(low.sequence));
+        let settled = |stored: &SettledV3| {
+            let open = stored.open.iter().copied().map(Sequence).collect();
+            (ProducerId(stored.producer), Settled { below: Sequence(stored.below), open })
+        };
         ReplicaState {
             epoch: Epoch(self.epoch),
             synced: Lsn(self.flushed_upto),
-            low_waters: self.low_waters.iter().map(low_water).collect(),
+            settled: self.settled.iter().map(settled).collect(),
             transactions: self.transactions.iter().map(TransactionV1::restore).collect(),
         }
     }
 }
 
-/// The core's state in the form of a manifest: low-water marks and transactions.
+/// The core's state in the form of a manifest: the settled sequences, and all other transactions.
 #[must_use]
-pub fn store_state(state: &ReplicaState) -> (Vec<LowWaterV1>, Vec<TransactionV1>) {
-    let low_waters = state.low_waters.iter();
-    let low_waters = low_waters.map(|(producer, sequence)| LowWaterV1 { producer: producer.0, sequence: sequence.0 });
-    (low_waters.collect(), state.transactions.iter().map(|(id, of)| TransactionV1::of(*id, of)).collect())
+pub fn store_state(state: &ReplicaState) -> (Vec<SettledV3>, Vec<TransactionV1>) {
+    let settled = state.settled.iter().map(|(producer, settled)| SettledV3 {
+        producer: producer.0,
+        below: settled.below.0,
+        open: settled.open.iter().map(|sequence| sequence.0).collect(),
+    });
+    (settled.collect(), state.transactions.iter().map(|(id, of)| TransactionV1::of(*id, of)).collect())
 }
 
 impl TransactionV1 {
@@ -304,6 +336,29 @@ impl OrderV2 {
     }
 }
 
+impl From<&Deletion> for DeletionV3 {
+    fn from(deletion: &Deletion) -> Self {
+        Self {
+            producer: deletion.transaction.producer.0,
+            sequence: deletion.transaction.sequence.0,
+            command: deletion.command.0,
+            snapshot: deletion.snapshot.0,
+            commit: deletion.commit().map(|commit| commit.0),
+            time: deletion.rows.time,
+            hashes: deletion.rows.hashes.clone(),
+        }
+    }
+}
+
+impl DeletionV3 {
+    #[must_use]
+    pub fn restore(&self) -> Deletion {
+        let transaction = TransactionId { producer: ProducerId(self.producer), sequence: Sequence(self.sequence) };
+        let rows = Arc::new(DeletedRows { time: self.time, hashes: self.hashes.clone() });
+        Deletion::new(transaction, CommandId(self.command), Ts(self.snapshot), rows, self.commit.map(Ts))
+    }
+}
+
 impl SegmentV2 {
     #[must_use]
     pub fn id(&self) -> SegmentId {
@@ -331,7 +386,7 @@ mod tests {
         ManifestOwner { cluster: ClusterId(1 << 100 | 5), node: NodeId(3), chunk: ChunkId(7) }
     }
 
-    fn manifest() -> ManifestV2 {
+    fn manifest() -> ManifestV3 {
         let piece = Piece { row_count: 5, command: CommandId(1), is_one_phase: false };
         let transaction = |phase| Transaction {
             phase,
@@ -342,14 +397,14 @@ mod tests {
         let state = ReplicaState {
             epoch: Epoch(4),
             synced: Lsn(100),
-            low_waters: BTreeMap::from([(ProducerId(9), Sequence(2))]),
+            settled: BTreeMap::from([(ProducerId(9), Settled { below: Sequence(4), open: vec![Sequence(2)] })]),
             transactions: BTreeMap::from([
                 (id(2), transaction(Phase::Aborted)),
                 (id(3), transaction(Phase::Committed(Ts(77)))),
                 (id(4), transaction(Phase::Staged { holder: ChunkId(8) })),
             ]),
         };
-        let (low_waters, transactions) = store_state(&state);
+        let (settled, transactions) = store_state(&state);
         let run = RunV1 { producer: 9, sequence: 4, command: 1, commit: None };
         let descending = OrderColumn { column: ColumnId(2), descending: true, nulls_first: false };
         let order = RowOrder { segment_by: vec![ColumnId(1)], order_by: vec![descending] };
@@ -364,7 +419,7 @@ mod tests {
             order: (&order).into(),
             is_compressed: false,
         };
-        let manifest = ManifestV2 {
+        let manifest = ManifestV3 {
             table: 16_384,
             schemas: Vec::new(),
             sort: SortKeyV1 { segment_by: vec![1], time: None },
@@ -372,10 +427,11 @@ mod tests {
             flushed_upto: 100,
             segment_next: 4,
             segments: vec![staged],
-            low_waters,
+            settled,
             transactions,
             compression: Some(CompressionV2 { order: (&order).into(), bytes_before: 5 }),
             history_upto: 6,
+            deletions: Vec::new(),
         };
         assert_eq!(manifest.replica_state(), state);
         manifest
@@ -401,7 +457,7 @@ mod tests {
                 let (disk, directory) = (SimulatedDisk::new(seed), PathBuf::from("/chunk"));
                 disk.create_directory(&directory).await.unwrap();
                 store(&disk, &directory, owner(), &manifest()).await.unwrap();
-                let newer = ManifestV2 { flushed_upto: 200, ..manifest() };
+                let newer = ManifestV3 { flushed_upto: 200, ..manifest() };
                 disk.fail_sync(1 + seed % 2);
                 assert!(store(&disk, &directory, owner(), &newer).await.is_err());
                 let found = load(&disk.crash(), &directory, owner()).await.unwrap().unwrap();
@@ -423,35 +479,11 @@ mod tests {
         }
     }
 
-    fn fixture(version: u32) -> PathBuf {
-        Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("fixtures/manifest-v{version}"))
-    }
-
-    #[test]
-    #[ignore = "writes the fixtures, which a released format never does again"]
-    fn write_fixtures() {
-        std::fs::write(fixture(1), frame(owner(), 1, &stored::to_bytes(&v1::tests::manifest()))).unwrap();
-        std::fs::write(fixture(2), encode(owner(), &manifest())).unwrap();
-    }
-
     #[test]
     fn a_manifest_of_version_2_is_read() {
-        let bytes = std::fs::read(fixture(2)).unwrap();
-        assert!(encode(owner(), &manifest()) == bytes, "version 2 never changes");
-        assert_eq!(decode(&bytes, owner(), Path::new("MANIFEST")).unwrap(), manifest());
-    }
-
-    #[test]
-    fn a_manifest_of_version_1_is_read() {
-        let bytes = std::fs::read(fixture(1)).unwrap();
-        let old = v1::tests::manifest();
-        assert!(frame(owner(), 1, &stored::to_bytes(&old)) == bytes, "version 1 never changes");
-        let read = decode(&bytes, owner(), Path::new("MANIFEST")).unwrap();
-        assert_eq!((read.flushed_upto, read.segments.len(), read.compression), (old.flushed_upto, 2, None));
-        let hot = OrderV2 {
-            segment_by: vec![2],
-            order_by: vec![OrderColumnV2 { column: 1, descending: false, nulls_first: true }],
-        };
-        assert!(read.segments.iter().all(|segment| segment.order == hot && segment.time.is_none()));
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/manifest-v2");
+        let read = decode(&std::fs::read(&path).unwrap(), owner(), &path).unwrap();
+        let settled = vec![SettledV3 { producer: 9, below: 2, open: Vec::new() }];
+        assert_eq!(read, ManifestV3 { settled, ..manifest() });
     }
 }

@@ -1,5 +1,6 @@
-//! Rows of one chunk that are in no segment yet, as the decoded batches they came in: an append takes constant time.
-//! They are sorted when they are flushed. Holds synced rows only, so that a reader never sees what a crash can take.
+//! Rows of one chunk that are in no segment yet. They stay in the decoded batches in which they arrived, so that an
+//! append takes constant time; a flush sorts them. Only synced rows are here, so that a reader never sees rows that a
+//! crash can take away.
 
 pub mod sort;
 
@@ -7,18 +8,20 @@ use std::collections::BTreeMap;
 use std::rc::Rc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, RecordBatchOptions, new_null_array};
+use arrow::buffer::BooleanBuffer;
 use arrow::compute::{concat_batches, filter_record_batch};
 use arrow::error::ArrowError;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, TransactionId, Ts};
 
+use crate::deletion::{Deletions, Origin};
 use crate::visibility::{Outcome, View};
 
-/// Batches with fewer rows are put together, else single-row inserts would cost 20 KB a row.
+/// Batches with fewer rows than this are merged. Otherwise single-row inserts would take 20 KB of memory a row.
 const SMALL_ROWS: usize = 1024;
-/// So many small batches at the end are put together. Each row is copied 1024 / 64 = 16 times at worst.
+/// Number of small batches at the end at which they are merged. Each row is copied 1024 / 64 = 16 times at worst.
 const SMALL_BATCHES_MAX: usize = 64;
-/// What Arrow keeps for one array of a batch beside its values.
+/// Memory that Arrow uses for one array of a batch beside its values.
 const ARRAY_OVERHEAD_BYTES: usize = 192;
 
 /// Commit timestamps of the rows of a batch.
@@ -55,11 +58,11 @@ pub struct Memtable {
     bytes: usize,
     staged_bytes: usize,
     rows: u64,
-    /// Small batches at the end of the committed ones.
+    /// Number of small batches at the end of the committed ones.
     small_tail: usize,
 }
 
-/// Rows that are being flushed. What is decided meanwhile is kept beside them.
+/// Rows that are being flushed, and the outcomes of their transactions that arrived meanwhile.
 #[derive(Clone, Debug)]
 pub struct Frozen {
     pub contents: Rc<Contents>,
@@ -68,7 +71,7 @@ pub struct Frozen {
     rows: u64,
 }
 
-/// Bytes of memory that a batch will be counted with, by the length of its wire form.
+/// Estimated memory of a batch, from the length of its wire form.
 #[must_use]
 pub fn memory_bytes(wire_bytes: usize, columns: usize) -> usize {
     wire_bytes + columns * ARRAY_OVERHEAD_BYTES
@@ -103,11 +106,20 @@ impl Memtable {
         Ok(())
     }
 
-    pub fn commit(&mut self, transaction: TransactionId, commit: Ts) {
+    /// Turns the staged rows of a transaction into committed ones. Rows that the transaction itself deleted again, by
+    /// the deletions in `own`, are dropped.
+    pub fn commit(&mut self, transaction: TransactionId, commit: Ts, own: &Deletions<'_>) -> Result<(), ArrowError> {
         for staged in self.contents.stages.remove(&transaction).unwrap_or_default() {
             self.staged_bytes -= staged.bytes;
-            self.push(CommittedRows { batch: staged.batch, commits: Commits::All(commit), bytes: staged.bytes });
+            let StagedRows { mut batch, command, bytes } = staged;
+            if let Some(left) = own.left(&batch, |_| Origin::Stage(transaction, command, None))? {
+                let before = batch.num_rows();
+                batch = filter_record_batch(&batch, &BooleanArray::new(left, None))?;
+                self.rows -= (before - batch.num_rows()) as u64;
+            }
+            self.push(CommittedRows { batch, commits: Commits::All(commit), bytes });
         }
+        Ok(())
     }
 
     pub fn discard(&mut self, transaction: TransactionId) {
@@ -118,14 +130,27 @@ impl Memtable {
         }
     }
 
-    /// Takes everything out, for a flush.
+    /// Removes the rows that the transaction staged from this command on.
+    pub fn discard_from(&mut self, transaction: TransactionId, from: CommandId) {
+        let Some(stage) = self.contents.stages.get_mut(&transaction) else { return };
+        for staged in stage.extract_if(.., |staged| staged.command >= from) {
+            self.staged_bytes -= staged.bytes;
+            self.bytes -= staged.bytes;
+            self.rows -= staged.batch.num_rows() as u64;
+        }
+        if stage.is_empty() {
+            self.contents.stages.remove(&transaction);
+        }
+    }
+
+    /// Empties the memtable for a flush.
     pub fn freeze(&mut self) -> Frozen {
         let taken = std::mem::take(self);
         Frozen { contents: Rc::new(taken.contents), outcomes: BTreeMap::new(), bytes: taken.bytes, rows: taken.rows }
     }
 
-    /// Puts back what could not be flushed, in front of what came since.
-    pub fn restore(&mut self, frozen: Frozen) {
+    /// Puts back the rows of a failed flush, in front of rows that arrived since.
+    pub fn restore(&mut self, frozen: Frozen, deletions: &Deletions<'_>) -> Result<(), ArrowError> {
         let since = std::mem::take(self);
         let contents = Rc::unwrap_or_clone(frozen.contents);
         self.bytes = frozen.bytes + since.bytes;
@@ -135,7 +160,7 @@ impl Memtable {
         self.staged_bytes = self.contents.stages.values().flatten().map(|staged| staged.bytes).sum();
         for (transaction, outcome) in frozen.outcomes {
             match outcome {
-                Outcome::Committed(commit) => self.commit(transaction, commit),
+                Outcome::Committed(commit) => self.commit(transaction, commit, deletions)?,
                 Outcome::Aborted => self.discard(transaction),
                 Outcome::Undecided => {}
             }
@@ -146,6 +171,7 @@ impl Memtable {
         }
         self.staged_bytes += since.staged_bytes;
         self.small_tail = 0;
+        Ok(())
     }
 
     /// Rewrites all rows for a newer schema of the table.
@@ -203,7 +229,7 @@ impl Memtable {
     }
 }
 
-/// Puts the small batches of one command at the end together; returns the bytes saved.
+/// Merges the small batches of one command at the end of a stage; returns the bytes saved.
 fn merge_small_stage(stage: &mut Vec<StagedRows>) -> Result<usize, ArrowError> {
     let Some(command) = stage.last().map(|last| last.command) else { return Ok(0) };
     let is_small = |rows: &&StagedRows| rows.batch.num_rows() < SMALL_ROWS && rows.command == command;
@@ -220,7 +246,7 @@ fn merge_small_stage(stage: &mut Vec<StagedRows>) -> Result<usize, ArrowError> {
 }
 
 impl Frozen {
-    /// Keeps what became of a transaction whose rows are being flushed.
+    /// Notes the outcome of a transaction whose rows are being flushed.
     pub fn settle(&mut self, transaction: TransactionId, outcome: Outcome) {
         if self.contents.stages.contains_key(&transaction) {
             self.outcomes.insert(transaction, outcome);
@@ -232,7 +258,7 @@ impl Frozen {
         self.outcomes.get(&transaction).copied().unwrap_or(Outcome::Undecided)
     }
 
-    /// Readers see the rows under the new schema; the flush goes on with what it began with.
+    /// Gives readers the rows under the new schema. The running flush keeps the contents that it began with.
     pub fn convert(&mut self, from: &TableSchema, to: &TableSchema) -> Result<(), ArrowError> {
         let mut contents = Contents::clone(&self.contents);
         contents.convert(from, to)?;
@@ -263,7 +289,7 @@ impl CommittedRows {
             Commits::All(commit) if view.sees(*commit) => Seen::All,
             Commits::All(_) => Seen::None,
             Commits::Each(commits) if commits.iter().all(|commit| view.sees(Ts(*commit))) => Seen::All,
-            Commits::Each(commits) => Seen::Some(commits.iter().map(|commit| Some(view.sees(Ts(*commit)))).collect()),
+            Commits::Each(commits) => Seen::Some(commits.iter().map(|commit| view.sees(Ts(*commit))).collect()),
         }
     }
 }
@@ -281,29 +307,51 @@ impl Commits {
 enum Seen {
     All,
     None,
-    Some(BooleanArray),
+    Some(BooleanBuffer),
 }
 
 impl Contents {
-    /// The rows that are seen, projected to `columns`, in order of arrival. `outcome` says what is known of stages.
+    /// The visible rows, projected to `columns`, in order of arrival. `outcome` tells what is known of a staged
+    /// transaction.
     pub fn visible(
         &self,
         view: &View,
         columns: &[usize],
+        deletions: &Deletions<'_>,
         outcome: impl Fn(TransactionId) -> Outcome,
     ) -> Result<Vec<RecordBatch>, ArrowError> {
         let mut visible = Vec::new();
+        let mut add = |batch: &RecordBatch, seen: Option<BooleanBuffer>, left: Option<BooleanBuffer>| {
+            let rows = match (seen, left) {
+                (Some(seen), Some(left)) => Some(&seen & &left),
+                (seen, left) => seen.or(left),
+            };
+            let projected = project(batch, columns)?;
+            visible.push(match rows {
+                Some(rows) => filter_record_batch(&projected, &BooleanArray::new(rows, None))?,
+                None => projected,
+            });
+            Ok::<_, ArrowError>(())
+        };
         for rows in &self.committed {
-            match rows.seen(view) {
-                Seen::All => visible.push(project(&rows.batch, columns)?),
-                Seen::None => {}
-                Seen::Some(mask) => visible.push(filter_record_batch(&project(&rows.batch, columns)?, &mask)?),
-            }
+            let seen = match rows.seen(view) {
+                Seen::All => None,
+                Seen::None => continue,
+                Seen::Some(mask) => Some(mask),
+            };
+            let left = deletions.left(&rows.batch, |row| Origin::Committed(rows.commits.get(row)))?;
+            add(&rows.batch, seen, left)?;
         }
         for (transaction, stage) in &self.stages {
             let outcome = outcome(*transaction);
+            let commit = match outcome {
+                Outcome::Committed(commit) => Some(commit),
+                Outcome::Undecided | Outcome::Aborted => view.resolved.get(transaction).copied(),
+            };
             for staged in stage.iter().filter(|staged| view.sees_stage(*transaction, staged.command, outcome)) {
-                visible.push(project(&staged.batch, columns)?);
+                let origin = Origin::Stage(*transaction, staged.command, commit);
+                let left = deletions.left(&staged.batch, |_| origin)?;
+                add(&staged.batch, None, left)?;
             }
         }
         Ok(visible)
@@ -344,7 +392,7 @@ pub fn to_schema(batch: &RecordBatch, from: &TableSchema, to: &TableSchema) -> R
             None => Ok(new_null_array(&column.sql_type.arrow(), rows)),
         })
         .collect::<Result<_, _>>()?;
-    // Rows from before a column was NOT NULL may lack it.
+    // Rows from before the column became NOT NULL may have NULLs in it.
     let fields: Vec<_> = to
         .columns
         .iter()

@@ -1,4 +1,4 @@
-//! How the rows of a segment are sorted, and its keys as bytes that compare so.
+//! The sort order of a segment's rows, and sort keys as bytes that compare in this order.
 
 use std::cmp::Ordering;
 
@@ -12,7 +12,7 @@ use meridian_proto::schema::TableSchema;
 use crate::pace::breathe;
 use crate::scan::SortKey;
 
-/// Rows whose keys are made between two pauses.
+/// Rows whose keys are made or sorted between two calls of [`breathe`].
 const STEP_ROWS: usize = 4096;
 
 /// Rows are sorted by the segment-by columns (ascending, NULL first), then by the order-by columns, then by arrival.
@@ -44,15 +44,15 @@ impl From<&SortKey> for RowOrder {
     }
 }
 
-/// Makes the keys of rows.
+/// Makes the sort keys of rows.
 pub struct Keys {
     positions: Vec<usize>,
     fields: Vec<SortField>,
-    /// `None` without columns: all keys are equal, rows stay in order of arrival.
+    /// `None` without sort columns: all keys are equal, rows stay in order of arrival.
     converter: Option<RowConverter>,
 }
 
-/// Keys of some rows.
+/// Sort keys of some rows.
 pub struct KeyRows(Option<Rows>);
 
 impl Keys {
@@ -70,25 +70,25 @@ impl Keys {
         Self::over(positions, fields)
     }
 
-    /// For batches that have what is sorted by at these positions.
+    /// For batches that have the sort columns at these positions.
     pub fn over(positions: Vec<usize>, fields: Vec<SortField>) -> Result<Self, ArrowError> {
         let converter = (!fields.is_empty()).then(|| RowConverter::new(fields.clone())).transpose()?;
         Ok(Self { positions, fields, converter })
     }
 
-    /// Where batches have what is sorted by.
+    /// Positions of the sort columns in a batch.
     #[must_use]
     pub fn positions(&self) -> &[usize] {
         &self.positions
     }
 
-    /// Keys of some rows, which are few.
+    /// Sort keys of the given rows. Meant for few rows, since it does not breathe.
     pub fn of_rows(&self, batch: &RecordBatch, rows: &UInt32Array) -> Result<KeyRows, ArrowError> {
         let column = |position: &usize| take(batch.column(*position), rows, None);
         self.beginnings(&self.positions.iter().map(column).collect::<Result<Vec<_>, _>>()?)
     }
 
-    /// What keys begin with whose first columns these are.
+    /// Sort keys, or beginnings of sort keys, made from the values of the first sort columns.
     pub fn beginnings(&self, columns: &[ArrayRef]) -> Result<KeyRows, ArrowError> {
         match &self.converter {
             Some(converter) if columns.len() == self.fields.len() => converter.convert_columns(columns),
@@ -138,8 +138,8 @@ impl KeyRows {
     }
 }
 
-/// All rows (number of the batch, row within it) in order of their keys, those with equal keys as they come. A merge
-/// sort that breathes, because sorting at once would hold the shard up for as long as it takes.
+/// All rows (number of the batch, row within it) in key order; rows with equal keys stay in order of arrival. This
+/// merge sort breathes, because a sort in one go would block the shard.
 pub async fn sorted_rows(keys: &[KeyRows], row_counts: &[usize]) -> Vec<(u32, u32)> {
     let all = row_counts.iter().zip(0_u32..);
     let mut rows: Vec<(u32, u32)> =
@@ -156,7 +156,7 @@ pub async fn sorted_rows(keys: &[KeyRows], row_counts: &[usize]) -> Vec<(u32, u3
         for pair in rows.chunks(2 * run_rows) {
             let (mut left, mut right) = pair.split_at(run_rows.min(pair.len()));
             while let (Some(first), Some(second)) = (left.first(), right.first()) {
-                // The left one came first.
+                // On equal keys the left row is first: it arrived first.
                 let side = if compare(second, first).is_lt() { &mut right } else { &mut left };
                 merged.push(side[0]);
                 *side = &side[1..];

@@ -1,10 +1,10 @@
 //! Keeping a shard responsive: long work breathes between steps, and tasks of one shard wake one another.
 //!
-//! glommio preempts by a timer in its latency ring, and that has a hole: where the timer fires between the executor's
-//! poll for I/O and its first task (the thread was descheduled there for as long as the timer runs), the executor takes
-//! itself for idle and parks with tasks ready to run, until something else wakes it. With a timer of 500 us on busy cores
-//! one start in a hundred hung that way. So the timer is as good as off ([`PREEMPT_TIMER`]), and long work turns to the
-//! executor by a clock of its own.
+//! glommio preempts by a timer in its latency ring, and that has a gap. When the thread is descheduled between the
+//! executor's poll for I/O and its first task, the timer may fire in between. The executor then takes itself for idle
+//! and parks with tasks ready to run, until something else wakes it. With a timer of 500 us on busy cores one start in
+//! a hundred hung that way. So the timer practically never fires ([`PREEMPT_TIMER`]), and long work yields by a clock
+//! of its own.
 
 pub mod executor;
 
@@ -16,29 +16,30 @@ use std::time::{Duration, Instant};
 
 /// For the builder of a shard's executor, and as the latency of its queues: never fires.
 pub const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
-/// Longest time between two looks of the executor at its rings while there is long work: what a finished write of the
-/// log may wait.
+/// Longest time that long work runs before the executor polls its rings. A finished write of the log may stay unnoticed
+/// for this long.
 const SLICE: Duration = Duration::from_micros(250);
-/// The same while somebody waits for a write, which takes some six such turns: its record, the write and the sync of the
-/// log, and the decision likewise.
+/// The same limit while somebody waits for a write. A write needs about six such polls: its record, the write and the
+/// sync of the log, and the same again for the decision.
 const SLICE_BESIDE_WRITES: Duration = Duration::from_micros(100);
-/// Reading rests for so many slices after each of its own while writes come: whoever sends them needs the core, too.
+/// Length of a reading task's pause while writes arrive, as a multiple of its last slice: the sender of the writes
+/// needs the core, too.
 const RESTS: u32 = 2;
-/// Writes with less than that between them come in a row.
+/// Longest pause between two writes that still counts as continuous writing.
 const LULL: Duration = Duration::from_millis(10);
-/// As short as a timer can be that is not over before it is first looked at.
+/// Shortest sleep that yields to the executor: a shorter timer has expired when it is first polled.
 const TURN: Duration = Duration::from_micros(1);
 
 thread_local! {
-    /// When the long work of this thread last came from a turn of the executor; `None` outside a shard.
+    /// When long work of this thread last resumed after a poll of the executor; `None` outside a shard.
     static SLICE_START: Cell<Option<Instant>> = const { Cell::new(None) };
     /// Writes of this shard that somebody waits for.
     static WRITES: Cell<usize> = const { Cell::new(0) };
-    /// When the last one of them was answered.
+    /// When the last awaited write was answered.
     static LAST_WRITE: Cell<Option<Instant>> = const { Cell::new(None) };
 }
 
-/// A write that somebody waits for. While it lives, long work of this shard goes in smaller steps.
+/// A write that somebody waits for. While it exists, long work of this shard yields more often.
 pub struct Awaited(());
 
 impl Awaited {
@@ -66,8 +67,8 @@ pub fn begin() {
     SLICE_START.set(Some(Instant::now()));
 }
 
-/// Lets others run, and finished I/O be seen, when long work had its share. Call it every 100 us or so: without need it
-/// only looks at the clock.
+/// Yields to other tasks, and lets the executor notice finished I/O, once long work has used up its slice. Call it
+/// about every 100 us: within a slice it only reads the clock.
 pub async fn breathe() {
     breathe_for(|_| TURN).await;
 }
@@ -75,11 +76,11 @@ pub async fn breathe() {
 /// [`breathe`] for work that only reads: while writes come, it takes a third of the time.
 pub async fn breathe_reading() {
     let is_beside_writes = || is_awaited() || LAST_WRITE.get().is_some_and(|last| last.elapsed() < LULL);
-    // A slice that began before this work did says nothing about it.
+    // A slice may have begun before this work did, so no more than `SLICE` of it counts.
     breathe_for(|slice| if is_beside_writes() { slice.min(SLICE) * RESTS } else { TURN }).await;
 }
 
-/// `rest` is told how long the slice was.
+/// `rest` gets the length of the slice and returns how long to sleep.
 async fn breathe_for(rest: impl FnOnce(Duration) -> Duration) {
     if executor::is_simulated() {
         return executor::pause().await;
@@ -89,17 +90,18 @@ async fn breathe_for(rest: impl FnOnce(Duration) -> Duration) {
     if slice < if is_awaited() { SLICE_BESIDE_WRITES } else { SLICE } {
         return;
     }
-    // Threads that wait for this core come first: turns of the kernel are some milliseconds long.
+    // Threads that wait for this core run first: otherwise they would wait for the kernel's next turn, some
+    // milliseconds.
     std::thread::yield_now();
-    // A timer and no plain yield: after that the executor would go on with the next ready task and not look at its rings.
-    // All long work stops here until it did, since the slice begins anew only afterwards.
+    // A timer instead of a plain yield: after a yield the executor would run the next ready task without a poll of its
+    // rings. All long work of this thread pauses here until that poll, since a new slice begins only after the sleep.
     glommio::timer::sleep(rest(slice)).await;
     if SLICE_START.get() == Some(start) {
         begin();
     }
 }
 
-/// Something happened: wakes every task of this shard that waits for it.
+/// An event within a shard: [`Self::raise`] wakes every task that waits for it.
 #[derive(Default)]
 pub struct Signal {
     raised: Cell<u64>,
@@ -114,7 +116,7 @@ impl Signal {
         }
     }
 
-    /// Resolves at the next [`Self::raise`]. Take it before looking at the condition, so that none is missed.
+    /// Resolves at the next [`Self::raise`]. Call it before checking the condition, so that no event is missed.
     pub fn next(&self) -> Raised<'_> {
         Raised { signal: self, seen: self.raised.get() }
     }
@@ -179,7 +181,7 @@ mod tests {
 
     #[test]
     fn an_executor_with_ready_tasks_does_not_park_when_its_thread_was_descheduled() {
-        // Blocking the thread between two polls is what a busy machine does to it.
+        // A busy machine blocks the thread between two polls, too.
         testing::run(async {
             for _ in 0..50 {
                 let task = glommio::spawn_local(async { std::thread::sleep(Duration::from_millis(1)) });

@@ -8,18 +8,26 @@
 //!     24     -  body, by type
 //!
 //! rows:      0 producer, 8 sequence, 16 low water, 24 snapshot, 32 commit timestamp or holder, 40 row count,
-//!            48 piece (4), 52 command (4), 56 schema version (4), 60 mode (1: 1 committed, 2 staged), 61 zero (3),
-//!            64 rows as on the wire
+//!            48 piece (4), 52 command (4), 56 schema version (4), 60 mode (1: 1 committed, 2 staged),
+//!            61 whether rows are deleted (1), 62 number n of sequences below the low water that are open (2),
+//!            64 those (8 n), deleted rows, then rows as on the wire
+//! deleted:   0 least time, 8 greatest time (less than the least: any time), 16 number of hashes (2^64-1: all rows of
+//!            the time range), 24 the hashes (16 each)
 //! decision:  0 producer, 8 sequence, 16 commit timestamp (0: aborted), 24 row count, 32 participants (8 each)
 //! resolve:   0 producer, 8 sequence, 16 commit timestamp (0: aborted)
+//! undo:      0 producer, 8 sequence, 16 first command that is taken back (4)
 //! spec:      SpecV1 (rkyv)
 //! epoch, removed: empty
 //! ```
 
+use std::sync::Arc;
+
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, ProducerId, SchemaVersion, Sequence, TableId, TransactionId, Ts};
 
+use crate::deletion::DeletedRows;
 use crate::scan::SortKey;
+use crate::settled::Settled;
 use crate::stored;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,36 +42,40 @@ pub struct LogRecord {
 pub enum Body {
     /// A batch of rows; the rows follow the body.
     Rows(RowsBody),
-    /// The holder's word on a transaction.
+    /// The holder's decision on a transaction.
     Decision(DecisionBody),
-    /// A participant learned the holder's word; `None`: aborted.
+    /// The holder's decision, as a participant learned it; `None`: aborted.
     Resolve { transaction: TransactionId, commit: Option<Ts> },
-    /// The chunk is known here, or has a new schema: recovery needs no catalog.
+    /// Discards everything that the transaction staged from this command on.
+    Undo { transaction: TransactionId, from: CommandId },
+    /// Creates the chunk here, or changes its schema, so that recovery needs no catalog.
     Spec(Box<SpecBody>),
-    /// Nothing older counts any more.
+    /// Begins a new epoch: requests of older epochs are refused from now on.
     Epoch,
-    /// The chunk is gone.
+    /// The chunk was removed.
     Removed,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RowsBody {
     pub transaction: TransactionId,
-    pub low_water: Sequence,
+    pub settled: Settled,
     pub piece: u32,
     pub command: CommandId,
     pub snapshot: Ts,
     pub schema_version: SchemaVersion,
     pub row_count: u64,
     pub standing: Standing,
+    /// Rows that this write deletes, as the statement saw them at its snapshot.
+    pub deleted: Option<Arc<DeletedRows>>,
 }
 
-/// What makes a batch of rows visible.
+/// Condition under which a batch of rows becomes visible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// One phase: this commit timestamp.
+    /// Committed in one phase, with this timestamp.
     Committed(Ts),
-    /// The decision of this chunk.
+    /// Staged until the chunk `holder` has decided.
     Staged { holder: ChunkId },
 }
 
@@ -91,11 +103,13 @@ pub const KIND_RESOLVE: u8 = 5;
 pub const KIND_SPEC: u8 = 6;
 pub const KIND_EPOCH: u8 = 7;
 pub const KIND_REMOVED: u8 = 8;
+// 9 belongs to the WAL itself, too.
+pub const KIND_UNDO: u8 = 10;
 
 const MODE_COMMITTED: u8 = 1;
 const MODE_STAGED: u8 = 2;
-/// Bytes of a rows record before the rows.
-pub const ROWS_HEAD_BYTES: usize = 24 + 64;
+/// Bytes of a rows record before the rows, when it lists no open sequence.
+const ROWS_HEAD_BYTES: usize = 24 + 64;
 
 impl LogRecord {
     #[must_use]
@@ -107,16 +121,17 @@ impl LogRecord {
             Body::Spec(_) => KIND_SPEC,
             Body::Epoch => KIND_EPOCH,
             Body::Removed => KIND_REMOVED,
+            Body::Undo { .. } => KIND_UNDO,
         }
     }
 
     /// Whether the record has a position of its own in the chunk's replicated log.
     #[must_use]
     pub fn is_replicated(&self) -> bool {
-        matches!(self.body, Body::Rows(_) | Body::Decision(_) | Body::Resolve { .. })
+        matches!(self.body, Body::Rows(_) | Body::Decision(_) | Body::Resolve { .. } | Body::Undo { .. })
     }
 
-    /// Everything but the rows, which follow.
+    /// The record without its rows, which follow it.
     #[must_use]
     pub fn encode(&self) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(ROWS_HEAD_BYTES);
@@ -132,6 +147,10 @@ impl LogRecord {
                 put_transaction(&mut bytes, *transaction);
                 put(&mut bytes, &[commit.unwrap_or_default().0]);
             }
+            Body::Undo { transaction, from } => {
+                put_transaction(&mut bytes, *transaction);
+                bytes.extend_from_slice(&from.0.to_le_bytes());
+            }
             Body::Spec(spec) => {
                 let stored =
                     stored::SpecV1 { table: spec.table.0, schema: (&spec.schema).into(), sort: (&spec.sort).into() };
@@ -142,7 +161,7 @@ impl LogRecord {
         bytes
     }
 
-    /// The record in a WAL payload, and where its rows begin.
+    /// Decodes a record from a WAL payload; also returns the position of its rows.
     pub fn decode(kind: u8, bytes: &[u8]) -> Result<(Self, usize), String> {
         let mut cursor = Cursor { bytes, at: 0 };
         let head = (cursor.word(), cursor.word(), cursor.word());
@@ -157,6 +176,7 @@ impl LogRecord {
                     (Self { chunk: ChunkId(chunk), epoch: Epoch(epoch), lsn: Lsn(lsn), body }, bytes.len())
                 });
             }
+            KIND_UNDO => decode_undo(&mut cursor),
             KIND_EPOCH => Some(Body::Epoch),
             KIND_REMOVED => Some(Body::Removed),
             _ => return Err(format!("unknown record type {kind}")),
@@ -173,25 +193,63 @@ impl RowsBody {
             Standing::Staged { holder } => (MODE_STAGED, holder.0),
         };
         put_transaction(bytes, self.transaction);
-        put(bytes, &[self.low_water.0, self.snapshot.0, standing, self.row_count]);
-        for word in [self.piece, self.command.0, self.schema_version.0, u32::from(mode)] {
+        put(bytes, &[self.settled.below.0, self.snapshot.0, standing, self.row_count]);
+        let open = u16::try_from(self.settled.open.len()).expect("a gateway names few open transactions");
+        let flags = u32::from(mode) | u32::from(self.deleted.is_some()) << 8 | u32::from(open) << 16;
+        for word in [self.piece, self.command.0, self.schema_version.0, flags] {
             bytes.extend_from_slice(&word.to_le_bytes());
+        }
+        self.settled.open.iter().for_each(|sequence| put(bytes, &[sequence.0]));
+        if let Some(deleted) = &self.deleted {
+            encode_deleted(deleted, bytes);
         }
     }
 
     fn decode(cursor: &mut Cursor<'_>) -> Option<Self> {
         let transaction = cursor.transaction()?;
-        let (low_water, snapshot) = (Sequence(cursor.word()?), Ts(cursor.word()?));
+        let (below, snapshot) = (Sequence(cursor.word()?), Ts(cursor.word()?));
         let (standing, row_count) = (cursor.word()?, cursor.word()?);
         let (piece, command, schema_version) = (cursor.half()?, cursor.half()?, cursor.half()?);
-        let standing = match u8::try_from(cursor.half()?).ok()? {
+        let (mode, has_deleted, open) = {
+            let word = cursor.half()?;
+            (word as u8, word >> 8 & 0xff, word >> 16)
+        };
+        let standing = match mode {
             MODE_COMMITTED => Standing::Committed(Ts(standing)),
             MODE_STAGED => Standing::Staged { holder: ChunkId(standing) },
             _ => return None,
         };
+        let open = (0..open).map(|_| cursor.word().map(Sequence)).collect::<Option<Vec<_>>>()?;
+        let settled = Settled { below, open };
+        let deleted = match has_deleted {
+            0 => None,
+            1 => Some(Arc::new(decode_deleted(cursor)?)),
+            _ => return None,
+        };
         let (command, schema_version) = (CommandId(command), SchemaVersion(schema_version));
-        Some(Self { transaction, low_water, piece, command, snapshot, schema_version, row_count, standing })
+        Some(Self { transaction, settled, piece, command, snapshot, schema_version, row_count, standing, deleted })
     }
+}
+
+fn encode_deleted(deleted: &DeletedRows, bytes: &mut Vec<u8>) {
+    let (min, max) = deleted.time.unwrap_or((1, 0));
+    let count = deleted.hashes.as_ref().map_or(u64::MAX, |hashes| hashes.len() as u64);
+    put(bytes, &[min as u64, max as u64, count]);
+    deleted.hashes.iter().flatten().for_each(|hash| bytes.extend_from_slice(&hash.to_le_bytes()));
+}
+
+fn decode_deleted(cursor: &mut Cursor<'_>) -> Option<DeletedRows> {
+    let (min, max, count) = (cursor.word()? as i64, cursor.word()? as i64, cursor.word()?);
+    let time = (min <= max).then_some((min, max));
+    if count == u64::MAX {
+        return Some(DeletedRows { time, hashes: None });
+    }
+    // Memory grows with the hashes that are really there: a damaged count must not reserve any.
+    let mut hashes = Vec::new();
+    for _ in 0..count {
+        hashes.push(u128::from_le_bytes(cursor.take()?));
+    }
+    Some(DeletedRows { time, hashes: Some(hashes) })
 }
 
 fn decode_decision(cursor: &mut Cursor<'_>) -> Option<DecisionBody> {
@@ -206,6 +264,10 @@ fn decode_decision(cursor: &mut Cursor<'_>) -> Option<DecisionBody> {
 
 fn decode_resolve(cursor: &mut Cursor<'_>) -> Option<Body> {
     Some(Body::Resolve { transaction: cursor.transaction()?, commit: cursor.commit()? })
+}
+
+fn decode_undo(cursor: &mut Cursor<'_>) -> Option<Body> {
+    Some(Body::Undo { transaction: cursor.transaction()?, from: CommandId(cursor.half()?) })
 }
 
 fn decode_spec(bytes: &[u8]) -> Result<SpecBody, String> {
@@ -265,14 +327,19 @@ mod tests {
         let transaction = TransactionId { producer: ProducerId(3), sequence: Sequence(9) };
         let rows = RowsBody {
             transaction,
-            low_water: Sequence(4),
+            settled: Settled { below: Sequence(4), open: Vec::new() },
             piece: 5,
             command: CommandId(6),
             snapshot: Ts(7),
             schema_version: SchemaVersion(8),
             row_count: 10,
             standing: Standing::Committed(Ts(11)),
+            deleted: None,
         };
+        let deleted = DeletedRows { time: Some((-5, 5)), hashes: Some(vec![1, u128::MAX]) };
+        let open = Settled { below: Sequence(4), open: vec![Sequence(1), Sequence(3)] };
+        let change = RowsBody { settled: open, deleted: Some(deleted.into()), ..rows.clone() };
+        let all = RowsBody { deleted: Some(Arc::default()), ..rows.clone() };
         let staged = RowsBody { standing: Standing::Staged { holder: ChunkId(12) }, ..rows.clone() };
         let participants = vec![ChunkId(1), ChunkId(2)];
         let columns = vec![Column {
@@ -288,8 +355,11 @@ mod tests {
         vec![
             Body::Rows(rows),
             Body::Rows(staged),
+            Body::Rows(change),
+            Body::Rows(all),
             Body::Decision(DecisionBody { transaction, commit: Some(Ts(5)), row_count: 7, participants }),
             Body::Resolve { transaction, commit: None },
+            Body::Undo { transaction, from: CommandId(3) },
             Body::Spec(Box::new(SpecBody { table: TableId(16_384), schema, sort })),
             Body::Epoch,
             Body::Removed,

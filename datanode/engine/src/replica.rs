@@ -1,26 +1,30 @@
-//! The pure core of one chunk: what may be appended, with which commit timestamp, what an answer is and when it may be
-//! given. No I/O, clock or randomness.
+//! The pure core of one chunk. It decides what may be appended and with which commit timestamp, and which answer may be
+//! given when. No I/O, clock or randomness.
 //!
 //! The state is the fold of the chunk's synced records, so that a restart, which folds the same records again, ends in
-//! the same state. What is appended but not synced yet stands in `pending` and counts for duplicates and readers only.
+//! the same state. Appended records that are not synced yet are in `pending`. Only the checks for duplicates and for
+//! readers look at them.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use meridian_proto::{
     CatalogVersion, ChunkId, CommandId, Epoch, Lsn, ProducerId, Refusal, SchemaVersion, Sequence, TransactionId, Ts,
 };
 
+use crate::deletion::DeletedRows;
 use crate::record::{Body, DecisionBody, LogRecord, RowsBody, Standing};
+use crate::settled::Settled;
 
-/// How a step goes on.
+/// The caller's next step.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Step<T> {
-    /// Put the record into the log; the answer may be given when it is synced.
+    /// Append the record to the log. The answer may be given once the record is synced.
     Append {
         record: LogRecord,
         answer: T,
     },
-    /// The answer may be given when this position is synced: a duplicate waits for its original (R10).
+    /// Give the answer once this position is synced: a duplicate waits for its original (R10).
     Wait {
         lsn: Lsn,
         answer: T,
@@ -28,15 +32,24 @@ pub enum Step<T> {
     Done(T),
 }
 
-/// What a synced record does to the chunk's rows.
+/// Change that a synced record makes to the chunk's rows.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Effect {
-    /// The rows of the record enter, committed or staged.
-    Enter { lsn: Lsn, transaction: TransactionId, command: CommandId, standing: Standing },
-    /// All staged rows of the transaction have this commit timestamp.
+    /// Adds the rows of the record, committed or staged.
+    Enter {
+        lsn: Lsn,
+        transaction: TransactionId,
+        command: CommandId,
+        standing: Standing,
+        /// Rows to delete, and the snapshot at which the statement saw them.
+        deleted: Option<(Ts, Arc<DeletedRows>)>,
+    },
+    /// Gives all staged rows of the transaction this commit timestamp.
     Commit { transaction: TransactionId, commit: Ts },
-    /// All staged rows of the transaction go.
+    /// Discards all staged rows of the transaction.
     Discard { transaction: TransactionId },
+    /// Discards everything that the transaction staged from this command on.
+    Undo { transaction: TransactionId, from: CommandId },
 }
 
 /// A batch of rows of one transaction, without the rows.
@@ -44,13 +57,14 @@ pub enum Effect {
 pub struct WriteRequest {
     pub epoch: Epoch,
     pub transaction: TransactionId,
-    pub low_water: Sequence,
+    pub settled: Settled,
     pub piece: u32,
     pub command: CommandId,
     pub snapshot: Ts,
     pub schema_version: SchemaVersion,
     pub mode: WriteMode,
     pub row_count: u64,
+    pub deleted: Option<Arc<DeletedRows>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,7 +75,7 @@ pub enum WriteMode {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteAnswer {
-    /// Of a one-phase write.
+    /// Commit timestamp of a one-phase write.
     pub commit: Option<Ts>,
     pub row_count: u64,
 }
@@ -72,10 +86,10 @@ pub struct Decide {
     pub epoch: Epoch,
     pub transaction: TransactionId,
     pub commit: bool,
-    /// Greatest of the own snapshot and every stage acknowledgement's `max_read`.
+    /// Greatest of the transaction's own snapshot and the `max_read` of every stage acknowledgement.
     pub max_read: Ts,
     pub participants: Vec<ChunkId>,
-    /// Pieces staged at the holder.
+    /// Number of pieces staged at the holder. A commit needs all of them.
     pub pieces: u32,
 }
 
@@ -94,13 +108,13 @@ pub struct Resolve {
     pub commit: Option<Ts>,
 }
 
-/// What became of a transaction?
+/// Asks for the outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Question {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
-    /// Of the asker; 0 for a question without a read.
+    /// Snapshot of the asking reader; 0 for a question without a read.
     pub snapshot: Ts,
 }
 
@@ -112,7 +126,7 @@ pub enum Answer {
         row_count: u64,
     },
     Aborted,
-    /// Neither stage nor decision nor dedupe entry.
+    /// No stage, decision or dedupe entry of the transaction.
     Unknown,
 }
 
@@ -121,7 +135,7 @@ pub enum Answer {
 pub struct Transaction {
     pub phase: Phase,
     pub pieces: BTreeMap<u32, Piece>,
-    /// Chunks with stages, where this chunk is the holder and has decided.
+    /// Chunks that have stages of the transaction, once this chunk has decided it as the holder.
     pub participants: Vec<ChunkId>,
 }
 
@@ -130,7 +144,7 @@ pub enum Phase {
     Staged {
         holder: ChunkId,
     },
-    /// Both for one phase and for a decided stage.
+    /// Committed in one phase, or by a decision about the stage.
     Committed(Ts),
     Aborted,
 }
@@ -139,7 +153,7 @@ pub enum Phase {
 pub struct Piece {
     pub row_count: u64,
     pub command: CommandId,
-    /// Written in one phase: the answer held its commit timestamp.
+    /// Whether the piece was written in one phase, so that its answer contains the commit timestamp.
     pub is_one_phase: bool,
 }
 
@@ -149,13 +163,12 @@ impl Transaction {
     }
 }
 
-/// What a manifest keeps of a chunk's core: the fold up to `synced`.
+/// The core's state as a manifest stores it: the fold of all records up to `synced`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ReplicaState {
     pub epoch: Epoch,
     pub synced: Lsn,
-    /// Per producer: every sequence below it is settled.
-    pub low_waters: BTreeMap<ProducerId, Sequence>,
+    pub settled: BTreeMap<ProducerId, Settled>,
     pub transactions: BTreeMap<TransactionId, Transaction>,
 }
 
@@ -164,11 +177,12 @@ pub struct Replica {
     state: ReplicaState,
     /// Whether this process was given an epoch to act in (R3). Until then the chunk neither reads nor writes.
     in_office: bool,
-    /// Greatest epoch that a synced record or the manifest holds.
+    /// Greatest epoch in a synced record or the manifest.
     epoch_synced: Epoch,
     schema_version: SchemaVersion,
     appended: Lsn,
-    /// Not in the log: whoever takes office asks the oracle for a new one (R3).
+    /// Greatest snapshot that was read here, not logged: a process that gets a new epoch asks the oracle for a value
+    /// (R3).
     max_read: Ts,
     pending: BTreeMap<Lsn, LogRecord>,
     pending_rows: BTreeMap<(TransactionId, u32), Lsn>,
@@ -235,7 +249,7 @@ impl Replica {
         Ok((epoch > self.epoch_synced).then(|| self.local(Body::Epoch)))
     }
 
-    /// A record of this epoch is durable: after a restart no older one is served.
+    /// Notes that a record of this epoch is durable: after a restart no older epoch is served.
     pub fn epoch_synced(&mut self, epoch: Epoch) {
         self.epoch_synced = self.epoch_synced.max(epoch);
     }
@@ -257,10 +271,11 @@ impl Replica {
         }
     }
 
-    /// The answer to a write that came before, or the reason to refuse it; `None` when it is to be appended (R10).
+    /// The answer to a repeated write, or the reason to refuse it; `None` when the write is new and must be appended
+    /// (R10).
     pub fn known(&self, write: &WriteRequest) -> Result<Option<Step<WriteAnswer>>, Refusal> {
         self.check(write.epoch)?;
-        if write.transaction.sequence < self.low_water(write.transaction.producer) {
+        if self.is_settled(write.transaction) {
             return Err(Refusal::OutcomeUnknown(format!("transaction {} is settled", write.transaction)));
         }
         if let Some(lsn) = self.pending_rows.get(&(write.transaction, write.piece)) {
@@ -300,20 +315,21 @@ impl Replica {
         };
         let record = self.append(Body::Rows(RowsBody {
             transaction: write.transaction,
-            low_water: write.low_water,
+            settled: write.settled.clone(),
             piece: write.piece,
             command: write.command,
             snapshot: write.snapshot,
             schema_version: write.schema_version,
             row_count: write.row_count,
             standing,
+            deleted: write.deleted.clone(),
         }));
         self.pending_rows.insert((write.transaction, write.piece), record.lsn);
         Ok(Step::Append { record, answer: WriteAnswer { commit, row_count: write.row_count } })
     }
 
-    /// The holder decides (R11). A commit without the whole stage standing becomes an abort, so that no later one can
-    /// succeed.
+    /// The holder decides (R11). A commit becomes an abort unless all pieces of the stage are here, so that no later
+    /// request can commit the transaction.
     pub fn decide(&mut self, decide: &Decide) -> Result<Step<Decision>, Refusal> {
         self.check(decide.epoch)?;
         if let Some((lsn, commit)) = self.pending_decision(decide.transaction) {
@@ -333,7 +349,7 @@ impl Replica {
                 is_whole = transaction.pieces.len() == decide.pieces as usize;
                 row_count = transaction.row_count();
             }
-            None if decide.transaction.sequence < self.low_water(decide.transaction.producer) => {
+            None if self.is_settled(decide.transaction) => {
                 return Err(Refusal::OutcomeUnknown(format!("transaction {} is settled", decide.transaction)));
             }
             None => {}
@@ -347,7 +363,39 @@ impl Replica {
         Ok(Step::Append { record, answer: decision(commit) })
     }
 
-    /// A participant learns what was decided.
+    /// Ends a transaction whose holder this chunk is, without a check of the epoch: an undecided transaction is
+    /// aborted. Used for a chunk that is being dropped and accepts no more writes (R14).
+    pub fn abandon(&mut self, transaction: TransactionId) -> Result<Step<Decision>, Refusal> {
+        if let Some((lsn, commit)) = self.pending_decision(transaction) {
+            return Ok(Step::Wait { lsn, answer: decision(commit) });
+        }
+        let row_count = match self.state.transactions.get(&transaction) {
+            Some(Transaction { phase: Phase::Committed(commit), .. }) => {
+                return Ok(Step::Done(Decision::Committed(*commit)));
+            }
+            Some(Transaction { phase: Phase::Staged { holder }, .. }) if *holder != self.chunk => {
+                return Err(Refusal::Protocol(format!("chunk {holder} decides transaction {transaction}")));
+            }
+            Some(staged @ Transaction { phase: Phase::Staged { .. }, .. }) => staged.row_count(),
+            None if self.is_settled(transaction) => {
+                return Err(Refusal::OutcomeUnknown(format!("transaction {transaction} is settled")));
+            }
+            // Without a stage here the transaction can never be committed.
+            Some(Transaction { phase: Phase::Aborted, .. }) | None => return Ok(Step::Done(Decision::Aborted)),
+        };
+        let participants = Vec::new();
+        let record = self.append(Body::Decision(DecisionBody { transaction, commit: None, row_count, participants }));
+        self.pending_decisions.insert(transaction, record.lsn);
+        Ok(Step::Append { record, answer: Decision::Aborted })
+    }
+
+    /// Position of the last appended record. Once it is synced, everything appended so far is in force.
+    #[must_use]
+    pub fn appended(&self) -> Lsn {
+        self.appended
+    }
+
+    /// Logs the holder's decision at a participant.
     pub fn resolve(&mut self, resolve: &Resolve) -> Result<Step<()>, Refusal> {
         self.check(resolve.epoch)?;
         let contradiction =
@@ -364,18 +412,29 @@ impl Replica {
                 let reason = format!("transaction {} is decided here, not resolved", resolve.transaction);
                 return Err(Refusal::Protocol(reason));
             }
-            (None, _) if resolve.transaction.sequence < self.low_water(resolve.transaction.producer) => {
-                return Ok(Step::Done(()));
-            }
+            (None, _) if self.is_settled(resolve.transaction) => return Ok(Step::Done(())),
             (None, Some(_)) => {
                 return Err(Refusal::Protocol(format!("transaction {} has no stage here", resolve.transaction)));
             }
-            // An abort is logged even without a stage: one that comes late must not stand for ever.
+            // An abort is logged even without a stage: a stage that arrives later must be refused, not stay undecided
+            // for ever.
             (Some(Phase::Staged { .. }), _) | (None, None) => {}
         }
         let record = self.append(Body::Resolve { transaction: resolve.transaction, commit: resolve.commit });
         self.pending_decisions.insert(resolve.transaction, record.lsn);
         Ok(Step::Append { record, answer: () })
+    }
+
+    /// Discards everything that the transaction staged from this command on.
+    pub fn undo(&mut self, epoch: Epoch, transaction: TransactionId, from: CommandId) -> Result<Step<()>, Refusal> {
+        self.check(epoch)?;
+        match self.state.transactions.get(&transaction).map(|transaction| transaction.phase) {
+            Some(Phase::Staged { .. }) if self.pending_decision(transaction).is_none() => {
+                Ok(Step::Append { record: self.append(Body::Undo { transaction, from }), answer: () })
+            }
+            None if !self.is_settled(transaction) => Ok(Step::Done(())),
+            _ => Err(Refusal::Aborted(format!("transaction {transaction} is decided"))),
+        }
     }
 
     /// R12: "undecided" is a promise that the transaction will not commit at or below the asker's snapshot.
@@ -391,19 +450,20 @@ impl Replica {
             }
             Some(Transaction { phase: Phase::Aborted, .. }) => Answer::Aborted,
             Some(Transaction { phase: Phase::Staged { .. }, .. }) => Answer::Undecided,
-            None if question.transaction.sequence < self.low_water(question.transaction.producer) => {
+            None if self.is_settled(question.transaction) => {
                 return Err(Refusal::OutcomeUnknown(format!("transaction {} is settled", question.transaction)));
             }
             None => Answer::Unknown,
         };
         if matches!(answer, Answer::Undecided | Answer::Unknown) {
-            // Unknown too: its stage may still come, and be decided.
+            // This holds for an unknown transaction, too: its stage may still arrive and be committed.
             self.raise(question.snapshot);
         }
         Ok(Step::Done(answer))
     }
 
-    /// R4, R5: from here on nothing commits at or below the snapshot; what is pending there must be waited for.
+    /// R4, R5: from now on nothing commits at or below the snapshot. Returns the last pending record that already does;
+    /// the reader must wait until it is synced.
     pub fn begin_read(&mut self, epoch: Epoch, snapshot: Ts) -> Result<Option<Lsn>, Refusal> {
         self.check(epoch)?;
         self.raise(snapshot);
@@ -411,18 +471,45 @@ impl Replica {
         Ok(self.pending.values().rev().find(|record| seen(record)).map(|record| record.lsn))
     }
 
-    /// Stages whose decision lies with another chunk.
-    #[must_use]
-    pub fn foreign_stages(&self) -> Vec<(TransactionId, ChunkId)> {
-        let staged = self.state.transactions.iter().filter_map(|(id, transaction)| match transaction.phase {
-            // One that is decided here would commit above every snapshot that began to read here.
-            Phase::Staged { holder } if holder != self.chunk => Some((*id, holder)),
-            _ => None,
-        });
-        staged.collect()
+    /// All undecided transactions with rows here, each with its holder.
+    pub fn stages(&self) -> impl Iterator<Item = (TransactionId, ChunkId)> + '_ {
+        self.state.transactions.iter().filter_map(|(id, transaction)| match transaction.phase {
+            Phase::Staged { holder } => Some((*id, holder)),
+            Phase::Committed(_) | Phase::Aborted => None,
+        })
     }
 
-    /// The record at the next position is durable; its effects come into force.
+    /// Decisions of this chunk that other chunks may not know yet.
+    pub fn decisions(&self) -> impl Iterator<Item = (TransactionId, Option<Ts>, &[ChunkId])> + '_ {
+        self.state.transactions.iter().filter(|(_, of)| !of.participants.is_empty()).filter_map(|(id, transaction)| {
+            let commit = match transaction.phase {
+                Phase::Committed(commit) => Some(commit),
+                Phase::Aborted => None,
+                Phase::Staged { .. } => return None,
+            };
+            Some((*id, commit, transaction.participants.as_slice()))
+        })
+    }
+
+    /// How the transaction ended, if this chunk has logged it.
+    #[must_use]
+    pub fn known_end(&self, transaction: TransactionId) -> Option<Decision> {
+        match self.state.transactions.get(&transaction)?.phase {
+            Phase::Committed(commit) => Some(Decision::Committed(commit)),
+            Phase::Aborted => Some(Decision::Aborted),
+            Phase::Staged { .. } => None,
+        }
+    }
+
+    /// Undecided transactions whose holder is another chunk.
+    #[must_use]
+    pub fn foreign_stages(&self) -> Vec<(TransactionId, ChunkId)> {
+        // Transactions that this chunk decides need no question: they will commit above every snapshot read here so
+        // far.
+        self.stages().filter(|(_, holder)| *holder != self.chunk).collect()
+    }
+
+    /// Applies the next pending record, which is durable now, and returns its effects.
     ///
     /// # Panics
     /// When records are not synced in order: a promise of the log's owner.
@@ -434,12 +521,12 @@ impl Replica {
             Body::Decision(DecisionBody { transaction, .. }) | Body::Resolve { transaction, .. } => {
                 self.pending_decisions.remove(transaction);
             }
-            Body::Spec(_) | Body::Epoch | Body::Removed => {}
+            Body::Undo { .. } | Body::Spec(_) | Body::Epoch | Body::Removed => {}
         }
         self.apply(record)
     }
 
-    /// Nothing that is pending got into the log, as when the disk was full.
+    /// Drops all pending records: none of them got into the log, as when the disk was full.
     pub fn forget_pending(&mut self) {
         self.pending.clear();
         self.pending_rows.clear();
@@ -447,7 +534,7 @@ impl Replica {
         self.appended = self.state.synced;
     }
 
-    /// Folds a record that recovery found. `None`: it was folded before, or has no rows' effects.
+    /// Folds a record that recovery found. `None`: the state contains the record already, or it has no effect on rows.
     pub fn replay(&mut self, record: &LogRecord) -> Result<Option<Vec<Effect>>, String> {
         self.state.epoch = self.state.epoch.max(record.epoch);
         self.epoch_synced(record.epoch);
@@ -473,8 +560,8 @@ impl Replica {
         self.max_read = self.max_read.max(snapshot);
     }
 
-    fn low_water(&self, producer: ProducerId) -> Sequence {
-        self.state.low_waters.get(&producer).copied().unwrap_or_default()
+    fn is_settled(&self, transaction: TransactionId) -> bool {
+        self.state.settled.get(&transaction.producer).is_some_and(|settled| settled.holds(transaction.sequence))
     }
 
     fn pending_answer(&self, lsn: Lsn) -> Option<WriteAnswer> {
@@ -502,7 +589,7 @@ impl Replica {
         }
         let (_, lsn) = self.pending_rows.range((transaction, 0)..=(transaction, u32::MAX)).next()?;
         let answer = self.pending_answer(*lsn)?;
-        // A stage that is not synced yet is nothing to wait for: it is undecided either way.
+        // A stage that is not synced yet needs no wait: the transaction is undecided either way.
         let commit = answer.commit?;
         Some((*lsn, Answer::Committed { commit, row_count: answer.row_count }))
     }
@@ -516,12 +603,19 @@ impl Replica {
                 self.apply_outcome(decision.transaction, decision.commit, decision.participants)
             }
             Body::Resolve { transaction, commit } => self.apply_outcome(transaction, commit, Vec::new()),
+            Body::Undo { transaction, from } => {
+                // The pieces still count, without rows: a commit names the number of all pieces that were sent.
+                let pieces =
+                    self.state.transactions.get_mut(&transaction).into_iter().flat_map(|of| of.pieces.values_mut());
+                pieces.filter(|piece| piece.command >= from).for_each(|piece| piece.row_count = 0);
+                vec![Effect::Undo { transaction, from }]
+            }
             Body::Spec(_) | Body::Epoch | Body::Removed => Vec::new(),
         }
     }
 
     fn apply_rows(&mut self, lsn: Lsn, rows: RowsBody) -> Effect {
-        self.settle(rows.transaction.producer, rows.low_water);
+        self.settle(rows.transaction.producer, &rows.settled);
         let (phase, is_one_phase) = match rows.standing {
             Standing::Committed(commit) => (Phase::Committed(commit), true),
             Standing::Staged { holder } => (Phase::Staged { holder }, false),
@@ -530,7 +624,8 @@ impl Replica {
         let transaction = self.state.transactions.entry(rows.transaction).or_insert_with(fresh);
         let piece = Piece { row_count: rows.row_count, command: rows.command, is_one_phase };
         transaction.pieces.insert(rows.piece, piece);
-        Effect::Enter { lsn, transaction: rows.transaction, command: rows.command, standing: rows.standing }
+        let deleted = rows.deleted.map(|deleted| (rows.snapshot, deleted));
+        Effect::Enter { lsn, transaction: rows.transaction, command: rows.command, standing: rows.standing, deleted }
     }
 
     fn apply_outcome(&mut self, id: TransactionId, commit: Option<Ts>, participants: Vec<ChunkId>) -> Vec<Effect> {
@@ -545,22 +640,19 @@ impl Replica {
         }]
     }
 
-    /// Everything below the mark is settled, says its producer, and can be forgotten, but for stages that still stand
-    /// (R11: they go only on the holder's word).
-    fn settle(&mut self, producer: ProducerId, low_water: Sequence) {
-        let known = self.state.low_waters.entry(producer).or_default();
-        if low_water <= *known {
+    /// Forgets the transactions that their producer reports as settled, except undecided stages: only the holder's
+    /// decision removes those (R11).
+    fn settle(&mut self, producer: ProducerId, newly: &Settled) {
+        let known = self.state.settled.entry(producer).or_default();
+        if !known.join(newly) {
             return;
         }
-        *known = low_water;
         let at = |sequence| TransactionId { producer, sequence };
-        let settled: Vec<_> = self
-            .state
-            .transactions
-            .range(at(Sequence(0))..at(low_water))
-            .filter(|(_, transaction)| !matches!(transaction.phase, Phase::Staged { .. }))
-            .map(|(id, _)| *id)
-            .collect();
+        let is_over = |(id, transaction): &(&TransactionId, &Transaction)| {
+            known.holds(id.sequence) && !matches!(transaction.phase, Phase::Staged { .. })
+        };
+        let range = at(Sequence(0))..at(known.below);
+        let settled: Vec<_> = self.state.transactions.range(range).filter(is_over).map(|(id, _)| *id).collect();
         for id in settled {
             self.state.transactions.remove(&id);
         }

@@ -1,8 +1,8 @@
-//! What a reader asks of a chunk, and the small types that pruning speaks.
+//! The request of a reader to a chunk, and the value types that pruning works with.
 
 use meridian_proto::{ChunkId, ColumnId, CommandId, Epoch, TransactionId, Ts};
 
-/// Rows that a scan hands out at once, at most.
+/// Most rows in one batch of a scan.
 pub const BATCH_ROWS_MAX: usize = 8192;
 
 /// A read of one chunk at one snapshot.
@@ -11,24 +11,25 @@ pub struct Scan {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub snapshot: Ts,
-    /// Positions in the table's schema, in the order wanted.
+    /// Positions in the table's schema, in the order in which the columns are returned.
     pub columns: Vec<usize>,
-    /// For pruning only: rows outside may be returned.
+    /// Ranges of values, for pruning only: rows outside of them may be returned.
     pub bounds: Vec<Bound>,
-    /// Of each list one bound must be met, as of `IN (...)`. For pruning only, too.
+    /// Alternatives, as from `IN (...)`: a row must meet one bound of each list. For pruning only, too.
     pub any_of: Vec<Vec<Bound>>,
-    /// Shows the stages of this transaction's commands below this one.
+    /// The reader's own transaction: stages of its commands below this one are visible.
     pub own: Option<(TransactionId, CommandId)>,
-    /// Outcomes that the reader learned from holders, for stages that do not know them yet.
+    /// Commit timestamps that the reader learned from holders, for stages that are undecided here.
     pub resolved: Vec<(TransactionId, Ts)>,
     pub batch_rows: usize,
 }
 
-/// Rows at the ends of series. More may be returned, and one key's from several places: the least and the greatest time
-/// of each key are among them, with all rows that have it.
+/// A search for the rows at the ends of series. The answer contains the least and the greatest time of each key, with
+/// all rows that have it. More rows may be returned, and rows of one key may come from several places.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Series {
-    /// What tells series apart, by positions in the table's schema. Segments that are not sorted by it are read whole.
+    /// Columns that identify a series, by positions in the table's schema. Segments that are not sorted by them are
+    /// read whole.
     pub key: Vec<usize>,
     /// Position of the time column.
     pub time: usize,
@@ -46,34 +47,36 @@ impl Ends {
     pub const ANY: Self = Self { first: false, last: false };
 }
 
-/// Aggregates of groups of rows: those equal in the key, and of one bucket of time.
+/// An aggregation. A group has one key and one bucket of time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Buckets {
-    /// Positions in the table's schema. A segment that is not sorted by all of them is read row by row.
+    /// Grouping columns, by positions in the table's schema. A segment that is not sorted by all of them is read row by
+    /// row.
     pub key: Vec<usize>,
     /// Position of the time column.
     pub time: usize,
     /// `None`: all time is one bucket.
     pub grid: Option<Grid>,
     pub measures: Vec<Measure>,
-    /// Only the groups at one end of time are wanted.
+    /// Limit to the groups at one end of time.
     pub top: Option<Top>,
 }
 
-/// Buckets of equal width, the time column's unit.
+/// Buckets of equal width, in the time column's unit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Grid {
     pub width: i64,
     pub origin: i64,
 }
 
-/// What is asked of each group. Columns by position in the table's schema, of integers, times or floats.
+/// A value to compute for each group. Columns are positions in the table's schema and have numbers or times; only
+/// `Count` takes any type.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Measure {
     Rows,
     /// Rows that are not NULL in the column.
     Count(usize),
-    /// Of floats, in no particular order.
+    /// Sum of the values; floats are added in no particular order.
     Sum(usize),
     Min(usize),
     Max(usize),
@@ -84,7 +87,7 @@ pub enum Measure {
     LastTime,
 }
 
-/// The newest buckets, or the oldest ones, as many as `count`, with all of their groups.
+/// The `count` newest buckets, or the oldest ones, with all of their groups.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Top {
     pub count: usize,
@@ -108,15 +111,15 @@ pub struct Bound {
     pub max: Option<Value>,
 }
 
-/// A value in the form in which zone maps hold it.
+/// A value in the form that zone maps use.
 #[derive(Clone, Debug, PartialEq)]
 pub enum Value {
-    /// Integers, dates, times, timestamps, booleans, as the Arrow array holds them.
+    /// Integers, dates, times, timestamps, booleans, as in the Arrow array.
     Int(i64),
     Float(f64),
     /// Text, uuid, bytea.
     Bytes(Vec<u8>),
-    /// Unscaled, at the column's scale.
+    /// Unscaled value, at the column's scale.
     Decimal(i128),
 }
 
@@ -127,10 +130,10 @@ pub struct SortKey {
     pub time: Option<ColumnId>,
 }
 
-/// What a scan did.
+/// Counters of one scan.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ScanStatistics {
-    /// Rows looked at, before visibility.
+    /// Rows examined, whether the reader sees them or not.
     pub rows_scanned: u64,
     pub rows_returned: u64,
     pub segments_scanned: u64,

@@ -1,8 +1,8 @@
-//! A shard: an event loop's own part of the node's data, with its own log, memtables and segments. Chunks are changed by
-//! its tasks only; requests are its methods.
+//! A shard: an event loop's own part of the node's data, with its own log, memtables and segments. Only the shard's
+//! tasks change its chunks; requests are its methods.
 //!
-//! A write: refuse or find the original -> wait for memory -> decode -> append in the core and queue, in one step ->
-//! one batch with all others -> fdatasync -> into force -> answer.
+//! A write: check for a duplicate or a refusal -> wait for memory -> decode -> append in the core and queue, in one
+//! step -> one batch with all others -> fdatasync -> apply -> answer.
 
 mod arbitrary;
 mod budget;
@@ -10,18 +10,25 @@ mod chunk;
 mod commit;
 mod compact;
 mod compress;
+mod due;
+mod ends;
 mod flush;
+mod hidden;
 mod inner;
 mod merge;
 mod open;
 mod options;
 mod pick;
 mod piece;
+mod purge;
 mod recovery;
 mod rewrite;
 mod sorted;
 mod space;
 mod stream;
+mod unchanged;
+mod undo;
+mod unread;
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
@@ -38,6 +45,7 @@ use meridian_proto::{ChunkId, Epoch, Refusal, SchemaVersion, TransactionId, Ts};
 use self::budget::ScanBudget;
 use self::chunk::Chunk;
 use self::commit::Queued;
+use self::due::Due;
 use self::open::OpenSegments;
 use crate::disk::{Disk, GlommioDisk};
 use crate::error::EngineError;
@@ -50,22 +58,25 @@ use crate::scan::Scan;
 use crate::wal::Wal;
 
 pub use self::arbitrary::{log_arbitrary, manifest_arbitrary};
+pub use self::budget::ScanMemory;
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
+pub use self::ends::{OpenStage, Verdict};
 pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, Write, Written};
 pub use self::pick::CompactionLimits;
 pub use self::sorted::{SortedScan, SortedStream};
 pub use self::stream::ScanStream;
+pub use self::unread::Unread;
 
-/// Longest rows of one write: what fits a log record beside its head, and the wire's limit.
+/// Most bytes of rows in one write: what fits into a log record beside its head, and the wire's limit.
 const WRITE_BYTES_MAX: usize = 64 << 20;
-/// Shares of the commit loop, of flushes and of rewrites. Requests run in the queue of whoever calls, with 1000 by
-/// default. A rewrite, which frees no memory, stands behind a flush, which does.
+/// Shares of the core for the commit loop, for flushes and for rewrites. Requests run in the queue of their caller,
+/// which has 1000 by default. Rewrites have fewer shares than flushes, because only flushes free memory.
 const COMMIT_SHARES: usize = 1000;
 const FLUSH_SHARES: usize = 200;
 const REWRITE_SHARES: usize = 100;
 
-/// Handle of a shard. Clones are the same shard; when the last one is dropped without [`Shard::close`], its tasks end
-/// where they stand, as in a crash.
+/// Handle of a shard. Clones are the same shard. When the last one is dropped without [`Shard::close`], the shard's
+/// tasks are cancelled where they stand, as in a crash.
 pub struct Shard<D: Disk = GlommioDisk>(Rc<Handle<D>>);
 
 impl<D: Disk> Clone for Shard<D> {
@@ -76,9 +87,10 @@ impl<D: Disk> Clone for Shard<D> {
 
 struct Handle<D: Disk> {
     inner: Rc<Inner<D>>,
-    /// Cancelled when dropped.
+    /// The shard's loops, cancelled when dropped.
     tasks: RefCell<Vec<Task<()>>>,
-    /// Work that goes on when whoever asked for it is gone: cut off in its middle, a flush would take its rows along.
+    /// Jobs that finish even when their caller is gone: a flush that is cancelled halfway would lose its rows from
+    /// memory.
     jobs: RefCell<BTreeMap<u64, Task<()>>>,
     job_next: Cell<u64>,
 }
@@ -88,28 +100,34 @@ struct Inner<D: Disk> {
     disk: D,
     wal: Wal<D>,
     chunks: RefCell<BTreeMap<ChunkId, Rc<Chunk<D>>>>,
-    /// Log files that hold the removal of a chunk whose files are not gone yet.
+    /// Chunks that may have undecided transactions.
+    staged_chunks: RefCell<BTreeSet<ChunkId>>,
+    /// Undecided transactions found at the start in a log that an older release may have written.
+    old_stages: RefCell<BTreeSet<(ChunkId, TransactionId)>>,
+    /// Outcomes that the log contained of chunks that are removed.
+    past_outcomes: BTreeMap<TransactionId, Option<Ts>>,
+    /// Log files with the removal of a chunk whose files are not deleted yet.
     removed_pins: RefCell<BTreeMap<ChunkId, BTreeSet<u64>>>,
     queue: RefCell<VecDeque<Queued<D>>>,
     queue_filled: Signal,
-    /// Memory of queued rows, and of all memtables.
+    /// Memory of queued rows. The next two count rows in memtables: all of them, and those of undecided transactions.
     queued_bytes: Cell<usize>,
     memtable_bytes: Cell<usize>,
     staged_bytes: Cell<usize>,
     memory_freed: Signal,
     waiting_writers: inner::WaitingWriters,
     flush_wanted: Signal,
-    /// A compaction ended.
+    /// Raised when a compaction ends.
     rewritten: Signal,
-    /// No log file is ready for when the one in use is full.
+    /// Raised when no log file is ready to follow the active one.
     ready_wanted: Signal,
-    /// The disk was full when last tried.
+    /// Whether the disk was full at the last try.
     is_disk_full: Cell<bool>,
-    /// The flush loop waits for a write, without a timer.
+    /// Whether the flush loop sleeps without a timer until the next write.
     is_asleep: Cell<bool>,
-    /// No record came since the last tick.
+    /// Whether no record arrived since the last tick.
     is_quiet: Cell<bool>,
-    /// The end of the log is a mark.
+    /// Whether the log ends with a mark.
     is_marked: Cell<bool>,
     mark_wanted: Cell<bool>,
     is_closing: Cell<bool>,
@@ -117,17 +135,20 @@ struct Inner<D: Disk> {
     failed: Signal,
     opened: Rc<OpenSegments<D::File>>,
     scan_budget: Rc<ScanBudget>,
-    /// Segments came, or readers left some; one rewrite at a time over all chunks.
-    compaction_wanted: Rc<Signal>,
+    /// Chunks with work in the background. Rewrites run one at a time over all chunks (`rewrite_turn`).
+    compaction_wanted: Rc<Due>,
+    /// Number of flushes and removals since log files were last released.
+    unreleased: Cell<usize>,
     rewrite_turn: Mutex<()>,
-    /// No snapshot below it is read any more (R24).
+    /// Snapshots below this one are never read again (R24).
     horizon: Cell<Ts>,
     rewrites: Queue,
     leaf_cache: Rc<LeafCache<D::File>>,
 }
 
 impl Shard {
-    /// Opens the shard's folder, or makes it. Runs in a glommio executor, where all its work is done from then on.
+    /// Opens the shard's folder, or creates it. Must run in a glommio executor, which does all the shard's work from
+    /// then on.
     pub async fn open(options: ShardOptions) -> Result<(Self, RecoveryReport), EngineError> {
         let disk = GlommioDisk::open(&options.directory).await?;
         Self::open_on(disk, options).await
@@ -138,7 +159,7 @@ impl<D: Disk> Shard<D> {
     /// Opens the shard on another disk, as simulations do.
     pub async fn open_on(disk: D, mut options: ShardOptions) -> Result<(Self, RecoveryReport), EngineError> {
         options.wal_bytes_max = options.wal_bytes_max.max(4 * options.wal_file_bytes as u64);
-        let compaction_wanted = Rc::new(Signal::default());
+        let compaction_wanted = Rc::<Due>::default();
         let recovered = recovery::recover(&disk, &options, &compaction_wanted).await?;
         let commits = Queue::new("commit", COMMIT_SHARES, Latency::Matters(PREEMPT_TIMER));
         let flushes = Queue::new("flush", FLUSH_SHARES, Latency::NotImportant);
@@ -154,6 +175,9 @@ impl<D: Disk> Shard<D> {
             disk,
             wal: recovered.wal,
             chunks: RefCell::new(recovered.chunks),
+            staged_chunks: RefCell::default(),
+            old_stages: RefCell::default(),
+            past_outcomes: recovered.past.outcomes,
             removed_pins: RefCell::default(),
             queue: RefCell::default(),
             queue_filled: Signal::default(),
@@ -174,12 +198,16 @@ impl<D: Disk> Shard<D> {
             fatal: RefCell::default(),
             failed: Signal::default(),
             compaction_wanted,
+            unreleased: Cell::new(0),
             rewrite_turn: Mutex::new(()),
             horizon: Cell::new(Ts(0)),
             rewrites,
             leaf_cache: Rc::new(LeafCache::new(LEAF_CACHE_BYTES_MAX)),
         });
         inner.count_all();
+        inner.note_stages(recovered.past.is_old);
+        let listing = Rc::downgrade(&inner);
+        inner.wal.list_chunks_by(Box::new(move || listing.upgrade().map_or_else(Vec::new, |inner| inner.inventory())));
         inner.is_disk_full.set(inner.wal.wants_ready());
         inner.release_log().await?;
         let loops: [(Queue, LocalBoxFuture<'static, ()>); 4] = [
@@ -193,14 +221,18 @@ impl<D: Disk> Shard<D> {
         Ok((Self(Rc::new(handle)), recovered.report))
     }
 
-    /// Makes the chunk known at this epoch; creates it durably on first use; raises max_read (R3). A new version of the
-    /// table's schema comes the same way.
+    /// Makes the chunk ready for requests of this epoch: creates it durably on first use, takes a newer schema of its
+    /// table, and raises `max_read` (R3).
     pub async fn open_chunk(&self, spec: ChunkSpec) -> Result<(), Refusal> {
         self.inner().check_alive()?;
         let body = SpecBody { table: spec.table, schema: spec.schema, sort: spec.sort };
         let chunk = self.inner().chunk_or_fresh(spec.chunk, &body);
-        // One at a time: the second caller finds what the first one made, durable or not.
+        // One caller at a time: the second one finds what the first one has created, durable or not.
         let _opening = chunk.opening.lock().await;
+        let is_prepared = chunk.state.borrow().is_prepared_for(&body.schema);
+        if !is_prepared {
+            self.purge(spec.chunk).await?;
+        }
         let receiver = {
             let mut state = chunk.state.borrow_mut();
             if state.is_removing {
@@ -242,13 +274,14 @@ impl<D: Disk> Shard<D> {
         let mut request = WriteRequest {
             epoch: write.epoch,
             transaction: write.transaction,
-            low_water: write.low_water,
+            settled: write.settled,
             piece: write.piece,
             command: write.command,
             snapshot: write.snapshot,
             schema_version: write.schema_version,
             mode: write.mode,
             row_count: 0,
+            deleted: write.deleted,
         };
         let known = chunk.state.borrow().replica.known(&request)?;
         let started = match known {
@@ -268,28 +301,29 @@ impl<D: Disk> Shard<D> {
             }
         };
         let answer = started.finish(&chunk).await?;
-        // R4: read now, when the stage can be seen: whoever read before it has raised this, whoever reads after finds it.
+        // R4: read only now, when the stage is visible. A reader from before has raised the value, a later one finds
+        // the stage.
         let max_read = chunk.state.borrow().replica.max_read();
         Ok(Written { commit: answer.commit, max_read, row_count: answer.row_count })
     }
 
-    /// Commits or aborts a transaction whose decision this chunk holds (R11).
+    /// Commits or aborts a transaction whose holder this chunk is (R11).
     pub async fn decide(&self, decide: Decide) -> Result<Decision, Refusal> {
         self.inner().step(decide.chunk, |state| state.replica.decide(&decide)).await
     }
 
-    /// A participant learns what was decided; logged when it returns.
+    /// Logs the holder's decision at a participant; durable when it returns.
     pub async fn resolve(&self, resolve: Resolve) -> Result<(), Refusal> {
         self.inner().step(resolve.chunk, |state| state.replica.resolve(&resolve)).await
     }
 
-    /// What became of a transaction, at its holder (R12, R25).
+    /// Outcome of a transaction, asked at its holder (R12, R25).
     pub async fn outcome(&self, question: Question) -> Result<Answer, Refusal> {
         self.inner().step(question.chunk, |state| state.replica.outcome(&question)).await
     }
 
-    /// Raises max_read to the snapshot before anything is read (R4), waits for pending records at or below it (R5), then
-    /// lists the stages whose holders the reader must ask: transaction and holder.
+    /// Raises `max_read` to the snapshot before anything is read (R4), and waits for pending records at or below it
+    /// (R5). Returns the undecided transactions whose holders the reader must ask, each with its holder.
     pub async fn begin_read(
         &self,
         chunk: ChunkId,
@@ -308,22 +342,28 @@ impl<D: Disk> Shard<D> {
         Ok(state.replica.foreign_stages())
     }
 
-    /// Begins to hand out the rows that are seen. [`Self::begin_read`] goes before.
+    /// Starts a scan of the visible rows. [`Self::begin_read`] must come first.
     pub fn scan(&self, scan: Scan) -> Result<ScanStream<D>, Refusal> {
         self.scan_for(scan, Want::default())
     }
 
-    /// As [`Self::scan`], for some of the rows, or for answers instead of them.
+    /// Like [`Self::scan`], but returns only some of the rows, or answers instead of rows.
     pub fn scan_for(&self, scan: Scan, want: Want) -> Result<ScanStream<D>, Refusal> {
         let chunk = self.readable(&scan)?;
         ScanStream::new(self.inner(), chunk, scan, want)
     }
 
-    /// The rows of several chunks that are seen, in an order. [`Self::begin_read`] of all of them goes before.
+    /// The visible rows of several chunks in one order. [`Self::begin_read`] must come first for each of them.
     pub fn scan_sorted(&self, scan: SortedScan) -> Result<SortedStream<D>, Refusal> {
         let part = |of: &Scan| sorted::Part::new(self.inner(), self.readable(of)?, of);
         let parts = scan.scans.iter().map(part).collect::<Result<_, _>>()?;
         SortedStream::new(self.inner(), scan, parts)
+    }
+
+    /// Memory account of one scan, shared by all streams that it reads.
+    #[must_use]
+    pub fn scan_memory(&self) -> Rc<ScanMemory> {
+        ScanMemory::new(&self.inner().scan_budget)
     }
 
     fn readable(&self, scan: &Scan) -> Result<Rc<Chunk<D>>, Refusal> {
@@ -338,7 +378,7 @@ impl<D: Disk> Shard<D> {
         Ok(chunk)
     }
 
-    /// Removes the chunk with its files. Not an error when it is not here.
+    /// Removes the chunk with its files. A chunk that is not here is no error.
     pub async fn remove_chunk(&self, id: ChunkId) -> Result<(), Refusal> {
         self.inner().check_alive()?;
         let Ok(chunk) = self.inner().chunk(id) else { return Ok(()) };
@@ -360,7 +400,7 @@ impl<D: Disk> Shard<D> {
         self.inner().forget(&chunk).await.map_err(Refusal::from)
     }
 
-    /// Flushes every chunk, and lets go of log files.
+    /// Flushes every chunk and releases log files.
     pub async fn flush(&self) -> Result<(), EngineError> {
         let chunks: Vec<_> = self.inner().chunks.borrow().values().cloned().collect();
         for chunk in chunks {
@@ -371,20 +411,21 @@ impl<D: Disk> Shard<D> {
         Ok(())
     }
 
-    /// Does all compaction that is due now; returns the number of jobs done. The shard does it by itself, too.
+    /// Runs all compactions that are due now; returns their number. The shard also runs them by itself.
     pub async fn compact(&self) -> Result<usize, EngineError> {
         let inner = Rc::clone(self.inner());
         let compacted = self.in_background(async move { inner.compact_all().await }).await;
         compacted.map_err(|error| self.inner().fail_if_unsynced(error))
     }
 
-    /// No snapshot below is read from now on (R24): rewrites need not keep apart the versions up to there.
+    /// Declares that snapshots below `horizon` are never read again (R24), so that rewrites may merge row versions up
+    /// to it.
     pub fn raise_history_horizon(&self, horizon: Ts) {
         let raised = self.inner().horizon.get().max(horizon);
         self.inner().horizon.set(raised);
     }
 
-    /// Runs work in the queue of few shares. It goes on to its end even when the caller goes away.
+    /// Runs work in the queue of rewrites, which has few shares. The work finishes even when the caller is gone.
     async fn in_background<T: 'static>(
         &self,
         work: impl Future<Output = Result<T, EngineError>> + 'static,
@@ -393,10 +434,10 @@ impl<D: Disk> Shard<D> {
         let job = self.0.job_next.replace(self.0.job_next.get() + 1);
         let handle = Rc::downgrade(&self.0);
         let task = self.inner().rewrites.spawn(async move {
-            // Nobody listens when the caller is gone.
+            // The send fails when the caller is gone.
             let _ = done.send(work.await);
             if let Some(handle) = handle.upgrade() {
-                // This task itself.
+                // The task removes itself from the list, and must not be cancelled by that.
                 let finished = handle.jobs.borrow_mut().remove(&job);
                 finished.into_iter().for_each(Task::detach);
             }
@@ -405,7 +446,7 @@ impl<D: Disk> Shard<D> {
         receiver.await.unwrap_or(Err(EngineError::Interrupted("the shard has ended")))
     }
 
-    /// Answers what is queued, marks the end of the log and ends.
+    /// Answers what is queued, marks the end of the log and stops the shard.
     pub async fn close(self) {
         let inner = Rc::clone(self.inner());
         inner.is_closing.set(true);
@@ -420,7 +461,7 @@ impl<D: Disk> Shard<D> {
         }
     }
 
-    /// Resolves when the shard cannot go on, as after a failed sync. The owner ends the process.
+    /// Resolves when the shard cannot continue, for example after a failed sync. The owner ends the process.
     pub async fn failed(&self) -> Rc<EngineError> {
         let inner = Rc::clone(self.inner());
         loop {
@@ -433,7 +474,7 @@ impl<D: Disk> Shard<D> {
         }
     }
 
-    /// Chunks that lie here, in office or not.
+    /// All chunks on this shard, including those for which this process has no epoch yet.
     #[must_use]
     pub fn chunks(&self) -> Vec<ChunkId> {
         self.inner().chunks.borrow().keys().copied().collect()

@@ -1,5 +1,6 @@
-//! What is known of rows without decoding them. A piece is a set of rows that is answered for as a whole: today a row
-//! group by its zone maps; bucket statistics will answer for smaller pieces, and for sums and ends as well.
+//! Facts about rows that are known without decoding them. A piece is a set of rows that is answered for as a whole:
+//! here a row group, by its zone maps. [`crate::leaf`] uses smaller pieces of row groups, which also have sums and
+//! ends.
 
 use meridian_proto::schema::Column;
 
@@ -13,15 +14,15 @@ pub trait PieceStatistics {
     fn column(&self, column: &Column) -> Option<ColumnStatistics>;
 }
 
-/// Knowledge about one column of a piece. What is known is exact: a zone map that is cut off, or that cannot tell one
-/// zero from the other, is [`Known::Unknown`].
+/// Knowledge about one column of a piece. Known values are exact: a truncated zone map, or one that cannot tell the two
+/// zeros of floats apart, gives [`Known::Unknown`].
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct ColumnStatistics {
     pub nulls: u64,
     pub min: Known,
     pub max: Known,
     pub sum: Known,
-    /// Of the row with the least and the greatest time.
+    /// Values in the rows with the least and the greatest time.
     pub first: Known,
     pub last: Known,
 }
@@ -30,7 +31,7 @@ pub struct ColumnStatistics {
 pub enum Known {
     #[default]
     Unknown,
-    /// There is no such value: the piece has NULLs only.
+    /// No such value exists: the piece has NULLs only.
     Null,
     Value(Value),
 }
@@ -49,11 +50,11 @@ pub enum Fact {
 #[derive(Clone, Debug, PartialEq)]
 pub enum Answered {
     Count(u64),
-    /// `None`: no value that is not NULL.
+    /// `None`: all values are NULL.
     Value(Option<Value>),
 }
 
-/// What the answered pieces add up to: one answer per question, in their order.
+/// Answers for all pieces added so far: one per question, in their order.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Facts {
     questions: Vec<Fact>,
@@ -83,7 +84,7 @@ impl Facts {
         self.pieces
     }
 
-    /// Adds a piece, all questions or none: a piece of which something is not known must be decoded.
+    /// Adds a piece if all questions can be answered for it. Otherwise it adds nothing, and the piece must be decoded.
     pub fn add(&mut self, piece: &impl PieceStatistics, columns: &[Column]) -> bool {
         let Some(more) = self.questions.iter().map(|fact| answer(*fact, piece, columns)).collect::<Option<Vec<_>>>()
         else {
@@ -93,7 +94,7 @@ impl Facts {
         true
     }
 
-    /// Adds what another scan answered for the same questions.
+    /// Adds the answers of another scan to the same questions.
     pub fn add_all(&mut self, other: Self) {
         let pieces = self.pieces + other.pieces;
         self.merge(other.answers);
@@ -135,7 +136,7 @@ fn answer(fact: Fact, piece: &impl PieceStatistics, columns: &[Column]) -> Optio
     }
 }
 
-/// Of values of one column, none of them NaN.
+/// Compares two values of one column, neither of them NaN.
 fn is_less(a: &Value, b: &Value) -> bool {
     match (a, b) {
         (Value::Int(a), Value::Int(b)) => a < b,

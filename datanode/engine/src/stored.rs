@@ -1,5 +1,5 @@
-//! A chunk's description as files hold it: rkyv, versioned by type, never changed in place. Types are named by their
-//! SQL text, which `proto` parses back.
+//! A chunk's description as files contain it: rkyv types with a version in their name, never changed in place. Column
+//! types are stored as SQL text, which `proto` parses back.
 
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, SchemaVersion, SqlType};
@@ -43,7 +43,7 @@ impl From<&TableSchema> for SchemaV1 {
         let columns = schema.columns.iter().map(|column| ColumnV1 {
             id: column.id.0,
             name: column.name.clone(),
-            sql_type: column.sql_type.to_string(),
+            sql_type: column.sql_type.stored_name(),
             not_null: column.not_null,
             default: column.default.clone(),
         });
@@ -59,7 +59,7 @@ impl SchemaV1 {
             Some(Column {
                 id: ColumnId(column.id),
                 name: column.name.clone(),
-                sql_type: SqlType::parse(&column.sql_type)?,
+                sql_type: SqlType::parse_stored(&column.sql_type)?,
                 not_null: column.not_null,
                 default: column.default.clone(),
                 modifier: None,
@@ -93,7 +93,7 @@ where
     rkyv::to_bytes::<rancor::Error>(value).expect("plain values are always archived: memory is the only limit")
 }
 
-/// The stored value in bytes from outside, wherever they lie; validated.
+/// Decodes and validates a stored value from bytes of any alignment.
 pub fn from_bytes<T>(bytes: &[u8]) -> Result<T, String>
 where
     T: Archive,

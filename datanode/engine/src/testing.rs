@@ -1,4 +1,4 @@
-//! What the tests of this crate share.
+//! Shared by the tests of this crate.
 
 use std::future::Future;
 use std::path::{Path, PathBuf};
@@ -21,12 +21,12 @@ pub fn run<T>(test: impl Future<Output = T>) -> T {
         })
 }
 
-/// Between two looks at a condition. A plain yield would keep the executor from its timers.
+/// Pause between two looks at a condition. A plain yield would keep the executor from its timers.
 pub async fn tick() {
     glommio::timer::sleep(Duration::from_micros(200)).await;
 }
 
-/// With `MERIDIAN_WRITE_CORPUS=1`, writes what a fuzz target begins with into its corpus.
+/// With `MERIDIAN_WRITE_CORPUS=1`, adds the bytes to the corpus of a fuzz target, as a seed.
 pub fn keep_in_corpus(target: &str, name: &str, bytes: &[u8]) {
     if std::env::var_os("MERIDIAN_WRITE_CORPUS").is_some() {
         let folder = corpus(target);

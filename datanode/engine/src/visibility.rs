@@ -1,4 +1,5 @@
-//! What a reader sees: rows committed at or below its snapshot, stages that it knows to be, and its own earlier commands.
+//! The rows that a reader sees: rows committed at or below its snapshot, staged rows that it knows to be committed
+//! there, and those of its own earlier commands.
 
 use std::collections::BTreeMap;
 
@@ -10,11 +11,11 @@ use crate::scan::Scan;
 pub struct View {
     pub snapshot: Ts,
     pub own: Option<(TransactionId, CommandId)>,
-    /// Outcomes that the reader learned from holders.
+    /// Commit timestamps that the reader learned from holders.
     pub resolved: BTreeMap<TransactionId, Ts>,
 }
 
-/// What is known here of a staged transaction.
+/// Outcome of a staged transaction, as far as the chunk knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Outcome {
     Undecided,

@@ -1,6 +1,7 @@
-//! The log of a shard: what is in it and synced survives. Group commit: all records that wait go into one batch, one
-//! write, one fdatasync. Files are written full of zeros before their first use and used again when every record in
-//! them is in a segment or manifest, because an fdatasync over written blocks changes no metadata of the file system.
+//! The log of a shard: a record survives a crash once it is here and synced. Group commit writes all waiting records as
+//! one batch, with one write and one fdatasync. Files are filled with zeros before their first use, and reused when
+//! segments and manifests cover all their records: an fdatasync over written blocks changes no metadata of the file
+//! system.
 //!
 //! One batch is in flight at a time; [`recovery`] depends on it.
 
@@ -15,9 +16,10 @@ use std::rc::Rc;
 
 use bytes::Bytes;
 use futures::lock::Mutex;
+use meridian_proto::ChunkId;
 
-use self::batch::{KIND_MARK, KIND_START, Part};
-use self::header::HEADER_BYTES;
+use self::batch::{KIND_CHUNKS, KIND_MARK, KIND_START, Part};
+use self::header::{HEADER_BYTES, WAL_FORMAT_VERSION};
 use self::recovery::{FileState, Listed};
 use crate::disk::{self, AlignedBuffer, Disk, DiskFile};
 use crate::error::EngineError;
@@ -27,14 +29,14 @@ use crate::record::LogRecord;
 pub use header::Owner;
 pub use recovery::{Cut, WalReport};
 
-/// Files kept ready for use beside the one in use.
+/// Most empty files kept ready beside the active one. Further released files are deleted instead of reused.
 const READY_FILES_MAX: usize = 2;
 
 #[derive(Clone, Debug)]
 pub struct WalOptions {
     pub directory: PathBuf,
     pub owner: Owner,
-    /// Size of a file; a batch that is longer makes its file longer.
+    /// Size of a new file; a longer batch makes its file longer.
     pub file_bytes: u64,
 }
 
@@ -57,15 +59,20 @@ pub struct Wal<D: Disk> {
     options: WalOptions,
     active: RefCell<Option<Rc<Active<D>>>>,
     ready: RefCell<VecDeque<Ready<D>>>,
-    /// Files that have their name but no header yet, with their sizes: a failed write left them, and without them there
-    /// would be a gap between the files.
+    /// Files that a failed write has left with a name but no header yet, with their sizes. Such files are finished
+    /// later, since a missing one would look like a gap.
     unfinished: RefCell<VecDeque<(u64, u64)>>,
     /// Files with records, the active one included, with their sizes.
     begun: RefCell<BTreeMap<u64, u64>>,
     sequence_next: Cell<u64>,
-    /// Held while a file is made, renamed or removed.
+    /// Locked while a file is created, renamed or deleted.
     shape: Mutex<()>,
+    /// Lists the chunks that have a manifest, for the first batch of a file.
+    inventory: RefCell<Inventory>,
 }
+
+/// Returns the chunks that have a manifest now.
+pub type Inventory = Box<dyn Fn() -> Vec<ChunkId>>;
 
 struct Ready<D: Disk> {
     sequence: u64,
@@ -73,19 +80,19 @@ struct Ready<D: Disk> {
     bytes: u64,
 }
 
-/// The file that batches go to.
+/// The file that batches are written to.
 struct Active<D: Disk> {
     sequence: u64,
     file: D::File,
     bytes: Cell<u64>,
-    /// Where the next batch goes.
+    /// Position of the next batch.
     position: Cell<u64>,
-    /// End of the file before this one.
+    /// Position at which the previous file's records end.
     previous_end: u64,
 }
 
 impl<D: Disk> Wal<D> {
-    /// Opens the log, or makes it, and hands every record that counts to `visit` in order, with its file's sequence.
+    /// Opens or creates the log. Hands every valid record to `visit`, in order, with the sequence of its file.
     pub async fn open(
         disk: &D,
         options: &WalOptions,
@@ -97,14 +104,14 @@ impl<D: Disk> Wal<D> {
         }
         let (wal, report) = recovery::recover(disk, options, visit).await?;
         match wal.make_ready().await {
-            // What is there can be read; whoever writes will be told.
+            // With a full disk the log can still be read; writes will be refused.
             Err(error) if error.is_disk_full() => {}
             made => made?,
         }
         Ok((wal, report))
     }
 
-    /// Takes over what recovery found; `ends` says where each file's next batch goes.
+    /// Continues with the files that recovery found; `ends` holds the position of the next batch in each.
     async fn resume(disk: D, options: WalOptions, files: Vec<Listed>, ends: &[u64]) -> Result<Self, EngineError> {
         let wal = Self {
             disk,
@@ -115,16 +122,23 @@ impl<D: Disk> Wal<D> {
             begun: RefCell::new(BTreeMap::new()),
             sequence_next: Cell::new(files.last().map_or(1, |file| file.sequence + 1)),
             shape: Mutex::new(()),
+            inventory: RefCell::new(Box::new(Vec::new)),
         };
         let mut last_end = 0;
         for (listed, end) in files.into_iter().zip(ends) {
             let file = wal.disk.open(&listed.path).await?;
+            let is_old = listed.version < WAL_FORMAT_VERSION;
+            if is_old && *end == HEADER_BYTES as u64 {
+                wal.write_header(&file, listed.sequence).await?;
+            }
             match listed.state {
                 FileState::Begun { previous_end } => {
                     wal.begun.borrow_mut().insert(listed.sequence, listed.bytes);
-                    // Unknown when the first batch was torn: it is written again, and says it then.
+                    // Unknown when the first batch was torn, which is then written again, with this value.
                     let previous_end = previous_end.unwrap_or(last_end);
-                    wal.activate(Ready { sequence: listed.sequence, file, bytes: listed.bytes }, *end, previous_end);
+                    // A file holds records of one version, so a file of an older release gets no more.
+                    let bytes = if is_old { *end } else { listed.bytes };
+                    wal.activate(Ready { sequence: listed.sequence, file, bytes }, *end, previous_end);
                     last_end = *end;
                 }
                 FileState::Ready => {
@@ -141,14 +155,21 @@ impl<D: Disk> Wal<D> {
         Ok(wal)
     }
 
-    /// Writes the records as one batch; when it returns they are durable. Returns the sequence of the file they are in.
-    /// After an error none of them is in the log, but for a failed sync, after which nobody knows: the process ends.
+    /// From now on the first batch of a file lists the chunks that `inventory` returns. The loss of a chunk's folder is
+    /// then noticed even when the log holds no other record of the chunk.
+    pub fn list_chunks_by(&self, inventory: Inventory) {
+        *self.inventory.borrow_mut() = inventory;
+    }
+
+    /// Writes the records as one batch. When it returns, they are durable in the file with the returned sequence. After
+    /// an error none of them is in the log, except after a failed sync: the outcome is then unknown, and the process
+    /// ends.
     pub async fn commit(&self, entries: &[WalEntry]) -> Result<u64, EngineError> {
         self.commit_parts(entries.iter().map(WalEntry::part).collect()).await
     }
 
-    /// Writes a record that says, by its place, that everything before it was synced: if the last batch before a quiet
-    /// time rots, it is then told from a torn one.
+    /// Writes an empty record that proves, by its position, that everything before it was synced. If the last batch
+    /// before a quiet time rots, recovery can then tell it from a torn one.
     pub async fn mark(&self) -> Result<(), EngineError> {
         self.commit_parts(vec![Part { kind: KIND_MARK, head: Vec::new(), rows: Bytes::new() }]).await.map(drop)
     }
@@ -157,8 +178,13 @@ impl<D: Disk> Wal<D> {
         let active = self.room_for(batch::batch_bytes(&parts)).await?;
         let start = active.position.get();
         if start == HEADER_BYTES as u64 {
-            // A batch that failed here has left nothing that counts, so the file begins again.
+            // A batch that failed here has left no valid record, so the file begins again.
             parts.insert(0, start_part(active.previous_end));
+            // A record of its own, because the start record must be readable from the file's first blocks.
+            let chunks = self.inventory.borrow()();
+            if !chunks.is_empty() {
+                parts.insert(1, chunks_part(&chunks));
+            }
         }
         let batch_start = u32::try_from(start).expect("a file is shorter than 4 GiB");
         let buffer = batch::encode(active.sequence, batch_start, &parts);
@@ -171,7 +197,7 @@ impl<D: Disk> Wal<D> {
         Ok(active.sequence)
     }
 
-    /// Whether the records fit without a new file.
+    /// Whether the records can be written without creating a file.
     #[must_use]
     pub fn has_room(&self, entries: &[WalEntry]) -> bool {
         let bytes = batch::batch_bytes(&entries.iter().map(WalEntry::part).collect::<Vec<_>>()) as u64;
@@ -180,7 +206,7 @@ impl<D: Disk> Wal<D> {
         fits || !self.ready.borrow().is_empty()
     }
 
-    /// The file that a batch of this size goes to: the active one, unless it is begun and too full.
+    /// The file for a batch of this size: the active one, unless it has records already and too little space.
     async fn room_for(&self, batch_bytes: usize) -> Result<Rc<Active<D>>, EngineError> {
         let active = self.active.borrow().clone();
         match active {
@@ -218,7 +244,7 @@ impl<D: Disk> Wal<D> {
         active
     }
 
-    /// Sees to it that a file is ready for when the active one is full. To be called after each switch.
+    /// Ensures that a file is ready to follow the active one. Must be called after each switch.
     pub async fn make_ready(&self) -> Result<(), EngineError> {
         let _shape = self.shape.lock().await;
         self.finish_files().await?;
@@ -230,7 +256,7 @@ impl<D: Disk> Wal<D> {
         let temporary = path.with_extension("wal.tmp");
         let made = self.create_zeroed(sequence, &temporary).await;
         if made.is_err() {
-            // Gives the space back; what is left of the file is worth nothing.
+            // Frees the space; the unfinished file is useless.
             let _ = self.disk.remove(&temporary).await;
         }
         made?;
@@ -241,7 +267,8 @@ impl<D: Disk> Wal<D> {
         self.finish_files().await
     }
 
-    /// Makes files ready that have their name already, in order. `shape` is held.
+    /// Writes the headers of files that have a name already, in order, and makes them ready. The caller has locked
+    /// `shape`.
     async fn finish_files(&self) -> Result<(), EngineError> {
         loop {
             let next = self.unfinished.borrow().front().copied();
@@ -266,10 +293,11 @@ impl<D: Disk> Wal<D> {
         Ok(())
     }
 
-    /// Lets go of all files before this sequence: none of their records is needed any more. Some are used again.
+    /// Releases all files before this sequence, none of whose records is needed any more. Some are reused, the others
+    /// deleted.
     pub async fn release_before(&self, sequence: u64) -> Result<(), EngineError> {
-        // The active file as of now, when the caller looked at what is needed: while files are let go, records come into
-        // force in it, and it may be full and no longer the active one before the end of this.
+        // Read before the first await: the caller decided by this file what is still needed. While old files are
+        // removed, new records take effect in it, and the log may move on to the next file.
         let active = self.active.borrow().as_ref().map_or(0, |active| active.sequence);
         let before = sequence.min(active);
         let _shape = self.shape.lock().await;
@@ -282,14 +310,15 @@ impl<D: Disk> Wal<D> {
                 self.recycle(oldest, bytes).await?;
             } else {
                 self.disk.remove(&self.options.directory.join(layout::wal_name(oldest))).await?;
-                // One by one, oldest first: a gap in the middle would look like a lost file.
+                // Deleted one by one, oldest first: a gap in the middle would look like a lost file.
                 self.disk.sync_directory(&self.options.directory).await?;
                 self.begun.borrow_mut().remove(&oldest);
             }
         }
     }
 
-    /// Gives an old file a new name, then a new header. Its old records carry the old sequence and count no more.
+    /// Reuses an old file under a new name and a new header. Its old records carry the old sequence, so they are
+    /// invalid.
     async fn recycle(&self, oldest: u64, bytes: u64) -> Result<(), EngineError> {
         let sequence = self.sequence_next.get();
         let path = self.options.directory.join(layout::wal_name(sequence));
@@ -301,19 +330,19 @@ impl<D: Disk> Wal<D> {
         self.finish_files().await
     }
 
-    /// Whether the next switch would have to wait for a file to be made.
+    /// Whether the next switch would have to wait until a file is created.
     #[must_use]
     pub fn wants_ready(&self) -> bool {
         self.ready.borrow().is_empty()
     }
 
-    /// Bytes of the files that hold records.
+    /// Bytes of the files that have records.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.begun.borrow().values().sum()
     }
 
-    /// Sequence of the oldest file that holds records.
+    /// Sequence of the oldest file that has records.
     #[must_use]
     pub fn oldest(&self) -> Option<u64> {
         self.begun.borrow().first_key_value().map(|(sequence, _)| *sequence)
@@ -322,6 +351,11 @@ impl<D: Disk> Wal<D> {
 
 fn start_part(previous_end: u64) -> Part {
     Part { kind: KIND_START, head: previous_end.to_le_bytes().to_vec(), rows: Bytes::new() }
+}
+
+fn chunks_part(chunks: &[ChunkId]) -> Part {
+    let head = chunks.iter().flat_map(|chunk| chunk.0.to_le_bytes()).collect();
+    Part { kind: KIND_CHUNKS, head, rows: Bytes::new() }
 }
 
 #[cfg(test)]

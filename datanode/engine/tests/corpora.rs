@@ -1,4 +1,4 @@
-//! What fuzzing starts from and what it has found, once more: nothing may come of it but values and errors.
+//! Replays the seeds and the findings of the fuzz targets: each input must give values or an error.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ fn replay(target: &str, run: fn(&[u8])) {
     let mut count = 0;
     for file in std::fs::read_dir(&corpus).unwrap() {
         let path = file.unwrap().path();
-        // Named before it is run: a panic shows which one it was.
+        // Printed before the run, so that a panic shows which file it was.
         println!("{}", path.display());
         run(&std::fs::read(path).unwrap());
         count += 1;

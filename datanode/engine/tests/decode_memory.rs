@@ -1,5 +1,5 @@
-//! Pages and pieces that claim to be large do not make a reader take more memory than is stated: the corpora of the fuzz
-//! targets, with lengths in them raised, decoded under an allocator that counts.
+//! Pages and pieces that claim to be large must not make a reader take more memory than is stated. The corpora of the
+//! fuzz targets, with lengths in them raised, are decoded under an allocator that counts.
 
 #[path = "../../../fuzz/src/lib.rs"]
 mod memory;
@@ -13,10 +13,10 @@ use meridian_engine::segment::encoding::DECODED_BYTES_MAX;
 #[global_allocator]
 static ALLOCATOR: memory::Counting = memory::Counting;
 
-/// What is counted is one test's.
+/// Tests run one at a time, since the allocator counts for all of them.
 static ALONE: Mutex<()> = Mutex::new(());
 
-/// Runs the corpus of a target with each four bytes of the headers in turn raised to a length near the limit.
+/// Runs the corpus of a target. Each run raises four other bytes of an input's headers to a length near the limit.
 fn check(target: &str, run: fn(&[u8])) {
     let _alone = ALONE.lock();
     let corpus = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(target);

@@ -1,5 +1,5 @@
-//! The real disk: O_DIRECT files over io_uring. Names are changed by blocking calls on the executor's helper thread,
-//! because fdatasync of a folder, all that the ring offers, does not promise to keep its names on ext4.
+//! The real disk: O_DIRECT files over io_uring. Names are changed by blocking calls on the executor's helper thread.
+//! The ring offers only fdatasync of a folder, which does not promise to keep the names in it on ext4.
 
 use std::fs;
 use std::io;
@@ -12,16 +12,16 @@ use super::{AlignedBuffer, BLOCK_BYTES, Disk, DiskError, DiskFile, ReadBuffer};
 
 const PROBE_NAME: &str = ".probe";
 
-/// The disk below one folder. Made and used inside a glommio executor.
+/// The disk below one folder. Must be created and used inside a glommio executor.
 #[derive(Clone)]
 pub struct GlommioDisk(());
 
 impl GlommioDisk {
-    /// Makes the folder when it is missing and settles how the device is read.
+    /// Creates the folder if it is missing, and settles how the device is read.
     ///
-    /// glommio asks a device once per process whether it can be polled, by reading from the first file opened on it.
-    /// When that is new and empty the read succeeds with nothing, glommio concludes that polling works, and every later
-    /// read fails with EOPNOTSUPP. So the first file is one with contents.
+    /// glommio tests once per process whether a device can be polled, by a read from the first file opened on it. If
+    /// that file is new and empty, the read succeeds with nothing. glommio then concludes that polling works, and every
+    /// later read fails with EOPNOTSUPP. So the first file must have contents.
     pub async fn open(directory: &Path) -> Result<Self, DiskError> {
         let path = directory.join(PROBE_NAME);
         let probe = path.clone();
@@ -89,7 +89,7 @@ impl Disk for GlommioDisk {
         blocking("list", path, move || {
             let mut names = Vec::new();
             for entry in fs::read_dir(owned)? {
-                // A name that is no UTF-8 is none of ours.
+                // A name that is not UTF-8 is not one of ours.
                 if let Ok(name) = entry?.file_name().into_string() {
                     names.push(name);
                 }
@@ -109,7 +109,7 @@ impl Disk for GlommioDisk {
     }
 }
 
-/// Runs calls that may block on the executor's helper thread.
+/// Runs a call that may block on the executor's helper thread.
 async fn blocking<T: Send + 'static>(
     operation: &'static str,
     path: &Path,
@@ -119,7 +119,7 @@ async fn blocking<T: Send + 'static>(
     result.map_err(|error| DiskError::of(operation, path, error))
 }
 
-/// The error of the operating system within; glommio's own conversion loses its number.
+/// The error of the operating system inside a glommio error, whose own conversion loses its number.
 fn os_error(error: glommio::GlommioError<()>) -> io::Error {
     match error {
         glommio::GlommioError::IoError(source) | glommio::GlommioError::EnhancedIoError { source, .. } => source,
@@ -143,7 +143,7 @@ impl GlommioFile {
         self.file.read_at_aligned(position, length).await.map_err(|error| self.error("read", error))
     }
 
-    /// The slow way: piece by piece until the file ends.
+    /// Reads piece by piece until the file ends, which is slower.
     async fn read_pieces(&self, start: u64, end: u64) -> Result<ReadBuffer, DiskError> {
         let mut bytes = Vec::with_capacity((end - start) as usize);
         let mut position = start;
@@ -160,7 +160,7 @@ impl GlommioFile {
     }
 }
 
-/// The block that holds a position, and the position within it.
+/// The block that contains a position, and the offset within it.
 fn split(position: u64) -> (u64, usize) {
     let skip = position % BLOCK_BYTES as u64;
     (position - skip, skip as usize)
@@ -180,7 +180,7 @@ impl DiskFile for GlommioFile {
         let written =
             self.file.write_rc_at(shared.clone(), position).await.map_err(|error| self.error("write", error))?;
         if written < shared.len() {
-            // A short write is how a full disk begins; the rest tells the reason.
+            // A short write is the first sign of a full disk. Writing the rest gives the real reason.
             let done = written - written % BLOCK_BYTES;
             if written == 0 {
                 return Err(DiskError::DiskFull { operation: "write", path: self.path.clone() });

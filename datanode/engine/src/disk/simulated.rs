@@ -1,9 +1,9 @@
-//! A disk in memory, from a seed. Writes that were not synced are lost or torn by sector at a crash, names of files and
-//! folders that were not synced may go back, and single bits rot. Faults are chosen by the test through
+//! A disk in memory that behaves as a seed decides. At a crash, writes that were not synced are lost or torn by sector,
+//! and names of files and folders that were not synced may revert. Single bits rot. A test chooses the faults through
 //! [`SimulatedDisk`]'s methods.
 //!
-//! Within a simulation ([`crate::pace::executor::simulate`]) every operation is a moment at which other tasks may run, or
-//! at which the power goes.
+//! Within a simulation ([`crate::pace::executor::simulate`]) every operation is a point at which other tasks may run,
+//! or at which the power may fail.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -15,28 +15,28 @@ use std::time::Duration;
 use super::{AlignedBuffer, BLOCK_BYTES, Disk, DiskError, DiskFile, ReadBuffer};
 use crate::pace::{Signal, executor};
 
-/// What a device writes as a whole.
+/// Bytes that a device writes as a whole.
 const SECTOR_BYTES: usize = 512;
 
 thread_local! {
     static OVERLOOKED: Cell<Option<Overlooked>> = const { Cell::new(None) };
 }
 
-/// A bug of the program above that no disk can imitate: what it does not look at when it reads.
+/// A bug of the program that no disk fault can imitate: a check that is left out when data is read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Overlooked {
-    /// Checksums of pages.
+    /// Checksums of pages are not compared.
     Checksums,
-    /// Batches of the log behind one that cannot be read.
+    /// Batches of the log behind an unreadable one are not looked for.
     LaterBatches,
 }
 
-/// Plants such a bug in all shards of this thread; only in builds with debug assertions.
+/// Plants an [`Overlooked`] bug in all shards of this thread; only in builds with debug assertions.
 pub fn overlook(what: Option<Overlooked>) {
     OVERLOOKED.set(what);
 }
 
-/// Whether that bug is planted: never but in a simulation that must notice it.
+/// Whether this bug is planted, which happens only in simulations that must notice it.
 pub(crate) fn overlooks(what: Overlooked) -> bool {
     cfg!(debug_assertions) && OVERLOOKED.get() == Some(what)
 }
@@ -44,20 +44,20 @@ pub(crate) fn overlooks(what: Overlooked) -> bool {
 #[derive(Clone)]
 pub struct SimulatedDisk(Rc<RefCell<State>>, Rc<Signal>);
 
-/// A write that the disk acknowledged and did not do, or did elsewhere.
+/// A write that the disk acknowledged, but did not do, or did in another place.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Misdeed {
     pub path: PathBuf,
     pub position: u64,
-    /// Where it went instead, in its own file or another; `None`: nowhere.
+    /// Where the bytes were written instead, in the same file or another one; `None`: nowhere.
     pub target: Option<(PathBuf, u64)>,
-    /// Later writes of records into the log that were synced. With none, the log looks as if it ended before.
+    /// Number of later synced writes of log records. Without any, the log looks as if it had ended before this write.
     pub later_log_writes: u64,
 }
 
 struct State {
     seed: u64,
-    /// Names as programs see them, and as a power cut leaves them.
+    /// Names as programs see them. `names_synced` has the names that a power cut leaves.
     names: BTreeMap<PathBuf, Rc<RefCell<Contents>>>,
     names_synced: BTreeMap<PathBuf, Rc<RefCell<Contents>>>,
     directories: BTreeSet<PathBuf>,
@@ -70,30 +70,30 @@ struct State {
     is_log_dirty: bool,
 }
 
-/// A bug of the program above the disk, as the disk sees it.
+/// A bug of the program above the disk, which the disk imitates by leaving something out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Omission {
-    /// Nobody syncs files whose name ends so.
+    /// Files whose names end like this are never synced.
     FileSync(&'static str),
-    /// Nobody syncs folders for the names of files in them, or of folders.
+    /// Folders are never synced for the names of files in them, or for those of folders.
     FileNameSync,
     FolderNameSync,
-    /// Nobody looks at errors of writes or syncs, or at a full disk.
+    /// Errors of writes or syncs are ignored, or those of a full disk.
     WriteError,
     SyncError,
     DiskFull,
-    /// Nobody waits for a sync that takes long.
+    /// Nobody waits for a slow sync.
     SlowSync,
 }
 
-/// An operation that was begun.
+/// An operation that has begun.
 struct Moment {
     is_last: bool,
     is_slow: bool,
 }
 
 impl Moment {
-    /// Returns, unless the power has gone.
+    /// Returns, unless the power has failed.
     async fn end(self) {
         if self.is_last {
             std::future::pending::<()>().await;
@@ -110,12 +110,12 @@ struct Faults {
     read_fails_in: Option<u64>,
     /// The n-th sync from now fails.
     sync_fails_in: Option<u64>,
-    /// The n-th operation from now is the last one.
+    /// The power fails at the n-th operation from now.
     power_fails_in: Option<u64>,
     is_off: bool,
-    /// One operation in so many takes long; 0 for none.
+    /// One operation in this many is slow; 0 for none.
     slow_one_in: u64,
-    /// The n-th write from now is lost, or goes elsewhere.
+    /// The n-th write from now is lost, or written elsewhere.
     write_lost_in: Option<u64>,
     write_misdirected_in: Option<u64>,
     omission: Option<Omission>,
@@ -125,7 +125,7 @@ struct Faults {
 struct Contents {
     bytes: Vec<u8>,
     bytes_synced: Vec<u8>,
-    /// Sectors that differ from what is synced.
+    /// Sectors that differ from the synced contents.
     dirty: BTreeSet<usize>,
 }
 
@@ -161,8 +161,8 @@ impl SimulatedDisk {
         Self(Rc::new(RefCell::new(state)), Rc::default())
     }
 
-    /// The disk after a power cut: each sector that was not synced is kept or lost, and so are the names in each
-    /// folder that was not synced. Files opened before write into the void.
+    /// The disk after a power cut: each unsynced sector is kept or lost, and so are the names in each unsynced folder.
+    /// Writes to files that were opened before have no effect on the new disk.
     #[must_use]
     pub fn crash(&self) -> Self {
         let mut state = self.0.borrow_mut();
@@ -188,12 +188,12 @@ impl SimulatedDisk {
         })
     }
 
-    /// Limits what can still be allocated; `None` lifts the limit.
+    /// Limits the space that can still be allocated; `None` lifts the limit.
     pub fn limit_space(&self, bytes: Option<u64>) {
         self.0.borrow_mut().faults.space_bytes = bytes;
     }
 
-    /// The n-th write from now, 1 for the next one, fails with EIO. Any first part of it may be done.
+    /// The n-th write from now, 1 for the next one, fails with EIO. Any part of it from its beginning on may be done.
     pub fn fail_write(&self, nth: u64) {
         self.0.borrow_mut().faults.write_fails_in = Some(nth);
     }
@@ -203,17 +203,17 @@ impl SimulatedDisk {
         self.0.borrow_mut().faults.read_fails_in = Some(nth);
     }
 
-    /// The n-th sync from now, 1 for the next one, fails, and part of what was to be synced is gone.
+    /// The n-th sync from now, 1 for the next one, fails, and part of the unsynced data is lost.
     pub fn fail_sync(&self, nth: u64) {
         self.0.borrow_mut().faults.sync_fails_in = Some(nth);
     }
 
-    /// The power goes at the n-th operation from now: it and those after it never return.
+    /// The power fails at the n-th operation from now: neither this operation nor any later one returns.
     pub fn cut_power(&self, nth: u64) {
         self.0.borrow_mut().faults.power_fails_in = Some(nth);
     }
 
-    /// Resolves when the power has gone.
+    /// Resolves when the power has failed.
     pub async fn power_lost(&self) {
         loop {
             let signal = self.1.next();
@@ -224,40 +224,40 @@ impl SimulatedDisk {
         }
     }
 
-    /// One operation in so many takes up to 50 ms of the simulation's time; 0 for none.
+    /// One operation in `one_in` takes up to 50 ms of simulated time; 0 for none.
     pub fn slow_down(&self, one_in: u64) {
         self.0.borrow_mut().faults.slow_one_in = one_in;
     }
 
-    /// The n-th write from now is acknowledged and not done.
+    /// The n-th write from now is acknowledged, but not done.
     pub fn lose_write(&self, nth: u64) {
         self.0.borrow_mut().faults.write_lost_in = Some(nth);
     }
 
-    /// The n-th write from now is acknowledged and done at another block, of its own file or of another one.
+    /// The n-th write from now is acknowledged, but done at another block, of the same file or of another one.
     pub fn misdirect_write(&self, nth: u64) {
         self.0.borrow_mut().faults.write_misdirected_in = Some(nth);
     }
 
-    /// Plants a bug, which stays over crashes.
+    /// Plants a bug, which survives crashes.
     pub fn plant(&self, omission: Omission) {
         self.0.borrow_mut().faults.omission = Some(omission);
     }
 
-    /// Lifts what faults are still to come.
+    /// Cancels the faults that are still to come. A planted bug stays.
     pub fn behave(&self) {
         let mut state = self.0.borrow_mut();
         state.faults = state.faults.planted();
     }
 
-    /// Writes that were lost or went elsewhere, crashes before included.
+    /// Writes that were lost or misdirected, including those before crashes.
     #[must_use]
     pub fn misdeeds(&self) -> Vec<Misdeed> {
         self.0.borrow().misdeeds.clone()
     }
 
-    /// Rots a random bit of a random file below the folder, but not of the log's last records, which nobody can tell
-    /// from a torn write. Returns the file, position and bit.
+    /// Flips a random bit of a random file below the folder; returns file, position and bit. The log's last records are
+    /// spared (`None`), since nobody can tell their rot from a torn write.
     pub fn rot(&self, directory: &Path) -> Option<(PathBuf, u64, u8)> {
         let (path, position, bit) = {
             let mut state = self.0.borrow_mut();
@@ -275,8 +275,8 @@ impl SimulatedDisk {
         Some((path, position, bit))
     }
 
-    /// A step of the simulation: others may run, time may pass, the power may go. The last operation before it goes is
-    /// done or not and never returns.
+    /// A step of the simulation: other tasks may run, time may pass, the power may fail. The operation at which the
+    /// power fails is done or not, and never returns.
     async fn step(&self) -> Moment {
         executor::pause().await;
         let wait = {
@@ -305,7 +305,7 @@ impl SimulatedDisk {
         Moment { is_last, is_slow: wait.is_some() }
     }
 
-    /// Rots one bit, as synced and as seen.
+    /// Flips one bit, both in the synced contents and in those that programs see.
     ///
     /// # Panics
     /// When there is no such file or byte.
@@ -319,13 +319,13 @@ impl SimulatedDisk {
         }
     }
 
-    /// Operations so far, since the start or the last crash.
+    /// Number of operations since the start or the last crash.
     #[must_use]
     pub fn operations(&self) -> u64 {
         self.0.borrow().operations
     }
 
-    /// A number that tells two disks with other files or contents apart.
+    /// Checksum of all names and contents, to tell two disks apart.
     #[must_use]
     pub fn digest(&self) -> u32 {
         let state = self.0.borrow();
@@ -335,7 +335,7 @@ impl SimulatedDisk {
         })
     }
 
-    /// Puts a file there, synced, with the folders above it.
+    /// Creates a file that is synced already, with the folders above it.
     pub fn place(&self, path: &Path, bytes: &[u8]) {
         let mut state = self.0.borrow_mut();
         let above: Vec<PathBuf> = path.ancestors().skip(1).map(Path::to_owned).collect();
@@ -379,8 +379,8 @@ impl State {
         self.random() & 1 == 1
     }
 
-    /// Each folder either kept the names of the files and folders in it as they were, or went back to what was synced.
-    /// What stands below a folder that is gone is gone with it.
+    /// Names after a crash. Each folder has kept the names of the files and folders in it, or has reverted to the
+    /// synced ones. Everything below a lost folder is lost, too.
     fn names_after_crash(&mut self) -> (BTreeMap<PathBuf, Rc<RefCell<Contents>>>, BTreeSet<PathBuf>) {
         let mut names = self.names_synced.clone();
         let mut directories = self.directories_synced.clone();
@@ -398,14 +398,14 @@ impl State {
         (names, directories)
     }
 
-    /// Gives back the space of a file that has no name any more.
+    /// Frees the space of a file that has no name any more.
     fn free(&mut self, contents: Option<Rc<RefCell<Contents>>>) {
         if let (Some(contents), Some(left)) = (contents, &mut self.faults.space_bytes) {
             *left += contents.borrow().bytes.len() as u64;
         }
     }
 
-    /// After a failed sync the device has dropped some of what it was given, and says nothing more of it.
+    /// Imitates a failed sync: the device drops some of the unsynced data and does not report it again.
     fn lose_some(&mut self, contents: &mut Contents) {
         for sector in std::mem::take(&mut contents.dirty) {
             if self.coin() {
@@ -435,7 +435,7 @@ impl State {
     }
 
     fn space_left(&self) -> usize {
-        // Far more than any file has, but no number that a sum would overflow with.
+        // Far more than any file has, but small enough that no sum overflows.
         const ENDLESS: usize = usize::MAX / 4;
         self.faults.space_bytes.map_or(ENDLESS, |left| usize::try_from(left).unwrap_or(ENDLESS))
     }
@@ -448,7 +448,7 @@ impl State {
 }
 
 impl Faults {
-    /// What stays over a crash.
+    /// The part of the faults that survives a crash: the planted bug.
     fn planted(self) -> Self {
         Self { omission: self.omission, ..Self::default() }
     }
@@ -467,12 +467,12 @@ fn children(
     of_directory.map(|(path, contents)| (path.clone(), Rc::clone(contents)))
 }
 
-/// Whether a write at this place is one of records into the log, not of a header or of zeros.
+/// Whether a write at this position has log records, not a header or zeros.
 fn is_log(path: &Path, position: u64) -> bool {
     path.extension().is_some_and(|extension| extension == "wal") && position > 0
 }
 
-/// Whether a folder is one that nobody has to sync.
+/// Whether the folder counts as mounted, so that nobody has to sync it.
 fn is_mounted(path: &Path) -> bool {
     path.components().count() <= 2
 }
@@ -551,7 +551,7 @@ impl Disk for SimulatedDisk {
         {
             let mut state = self.0.borrow_mut();
             state.directories.extend(path.ancestors().map(Path::to_owned));
-            // The root, and what is mounted in it, were there before.
+            // The root and the folders in it existed before.
             state.directories_synced.extend(path.ancestors().filter(|above| is_mounted(above)).map(Path::to_owned));
         }
         moment.end().await;
@@ -619,7 +619,7 @@ pub struct SimulatedFile {
 }
 
 impl SimulatedFile {
-    /// Does a write that the disk acknowledges, in its place unless a misdeed is due.
+    /// Does a write that the disk acknowledges: in its place, unless a misdeed is due.
     fn write(&self, state: &mut State, position: u64, buffer: &[u8]) -> Result<(), DiskError> {
         if is_due(&mut state.faults.write_lost_in) {
             self.note_misdeed(state, position, None);
@@ -639,7 +639,8 @@ impl SimulatedFile {
         done
     }
 
-    /// Another block, of this file as often as of any; `None` when it happens to be the right one.
+    /// A wrong block for a write, half of the time in the same file, otherwise in any. `None` when it happens to be the
+    /// right one.
     fn elsewhere(&self, state: &mut State, position: u64) -> Option<(PathBuf, Rc<RefCell<Contents>>, u64)> {
         let mut target = (self.path.clone(), Rc::clone(&self.contents));
         let others = state.names.len() as u64;
@@ -655,12 +656,12 @@ impl SimulatedFile {
     }
 
     fn note_misdeed(&self, state: &mut State, position: u64, target: Option<(PathBuf, u64)>) {
-        // A write of the log before this one says nothing about it.
+        // A log write from before this one proves nothing about it.
         state.is_log_dirty = false;
         state.misdeeds.push(Misdeed { path: self.path.clone(), position, target, later_log_writes: 0 });
     }
 
-    /// The write fails: nobody knows how much of it was done, all of it perhaps.
+    /// Fails a write after an unknown part of it was done, perhaps all.
     fn fail(&self, state: &mut State, position: u64, buffer: &[u8]) -> DiskError {
         let done = (state.random() % (buffer.len() / SECTOR_BYTES + 1) as u64) as usize * SECTOR_BYTES;
         let _ = put(state, &self.path, &self.contents, position, &buffer[..done]);
@@ -668,7 +669,7 @@ impl SimulatedFile {
     }
 }
 
-/// Puts bytes into a file; where space ends, the sectors that fit.
+/// Writes bytes into a file. If space runs out, only the sectors that fit are written.
 fn put(
     state: &mut State,
     path: &Path,
@@ -739,7 +740,7 @@ impl DiskFile for SimulatedFile {
             let mut state = self.disk.0.borrow_mut();
             if is_due(&mut state.faults.sync_fails_in) {
                 state.lose_some(&mut self.contents.borrow_mut());
-                // What it held may be gone, and then tells nothing of the records before it.
+                // The unsynced log records may be lost, and then prove nothing about the records before them.
                 state.is_log_dirty &= !is_log(&self.path, 1);
                 if !state.faults.has(Omission::SyncError) {
                     return Err(DiskError::SyncFailed { path: self.path.clone(), source: failed() });

@@ -1,5 +1,6 @@
-//! Aggregates over buckets of time where segments are sorted by what groups the rows: a group's rows of one series are one
-//! range, found by looking at times only, and a range is added up by a loop over plain values. Nothing is hashed per row.
+//! Aggregates over buckets of time, for segments that are sorted by the grouping columns. The rows of one series and
+//! bucket are one range, found by a look at times only, and a loop over plain values adds them up. Nothing is hashed
+//! per row.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -23,21 +24,21 @@ use crate::error::EngineError;
 use crate::pace::breathe_reading;
 use crate::scan::{Bound, Buckets, Grid, Measure, Top, Value};
 
-/// Whether a search may have so many bytes in all. Row groups for whose groups there is no memory are read row by row, and
-/// their reader answers for its own memory.
+/// Whether a search may use this many bytes in total. A row group for whose groups there is no memory is returned as
+/// rows, and their reader accounts for its own memory.
 pub type GroupMemory = Box<dyn Fn(usize) -> bool>;
 
-/// Tells which series count, by columns that are constant within each.
+/// Selects series by columns that are constant within each of them.
 pub struct SeriesPredicate {
     /// Positions in the table's schema.
     pub columns: Vec<usize>,
     pub test: SeriesTest,
 }
 
-/// One answer per row of the columns, `None` when they cannot be judged.
+/// Returns one answer per row of the columns, or `None` when they cannot be judged.
 pub type SeriesTest = Box<dyn Fn(&[ArrayRef]) -> Option<BooleanBuffer>>;
 
-/// One aggregation, over one or several chunks.
+/// State of one aggregation over one or several chunks.
 pub struct BucketSearch {
     pub buckets: Buckets,
     predicate: Option<SeriesPredicate>,
@@ -45,10 +46,10 @@ pub struct BucketSearch {
     memory: GroupMemory,
 }
 
-/// What it took to answer for a row group.
+/// Cost of the answer for a row group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Decoded {
-    /// That were read one by one: those of which pieces do not tell all that is asked.
+    /// Rows decoded one by one, because no piece's statistics answer for them.
     pub rows: usize,
     pub bytes_read: u64,
 }
@@ -60,7 +61,7 @@ impl BucketSearch {
         Rc::new(Self { buckets, predicate, groups, memory })
     }
 
-    /// Whether there is memory for the groups of a row group, all of whose keys and buckets may be new.
+    /// Whether there is memory for the groups of a row group, even if all its keys and buckets are new.
     fn has_room(&self, keys: &[ArrayRef], runs: usize, rows: usize, (low, high): (i64, i64)) -> bool {
         let buckets = self.buckets.grid.map_or(1, |grid| (high.abs_diff(low) / grid.width.unsigned_abs().max(1)) + 2);
         let groups = usize::try_from(buckets).unwrap_or(usize::MAX).saturating_mul(runs).min(rows);
@@ -68,10 +69,10 @@ impl BucketSearch {
         (self.memory)(self.groups.borrow().bytes_with(runs, key_bytes, groups))
     }
 
-    /// The groups of all rows that were not returned. `columns`: types of the table's columns.
+    /// The groups of all rows that were not returned as rows. `columns`: types of the table's columns.
     ///
     /// # Errors
-    /// When a value does not fit its column, which it came from.
+    /// When a value cannot be converted back to the type of its column.
     pub fn take_states(&self, columns: &[DataType]) -> Result<Option<GroupStates>, EngineError> {
         let mut groups = self.groups.borrow_mut();
         let cut = self.buckets.top.and_then(|top| groups.cut(top).map(|cut| (cut, top)));
@@ -80,7 +81,7 @@ impl BucketSearch {
         groups.take(cut, &types).map_err(flaw)
     }
 
-    /// Adds rows of series, which were read one behind the other.
+    /// Adds rows of several series, which were read one series after the other.
     async fn add_rows(&self, ids: &[u32], rows: &[(usize, Range<usize>)], times: (i64, i64), read: &Measured) {
         let (mut from, mut added) = (0, 0);
         for (run, rows) in rows {
@@ -95,7 +96,7 @@ impl BucketSearch {
         }
     }
 
-    /// Adds rows or pieces of one series, bucket by bucket. No piece lies in two buckets.
+    /// Adds rows or pieces of one series, bucket by bucket. No piece may lie in two buckets.
     fn add_run(&self, key: u32, range: Range<usize>, (low, high): (i64, i64), measured: &Measured) {
         let mut groups = self.groups.borrow_mut();
         let times = measured.firsts();
@@ -110,7 +111,7 @@ impl BucketSearch {
             let (start, bucket) = match self.buckets.grid {
                 None => (0, (low, high)),
                 Some(grid) => {
-                    // `has_buckets` holds for every time of the row group.
+                    // Always a bucket: `has_buckets` was checked for every time of the row group.
                     let start = bucket_start(time, grid.width, grid.origin).unwrap_or(time);
                     (start, (low.max(start), high.min(start + (grid.width - 1))))
                 }
@@ -122,7 +123,7 @@ impl BucketSearch {
         }
     }
 
-    /// Times between which rows still matter, both included.
+    /// Range of times, both ends included, in which rows can still change the result.
     fn open_times(&self) -> (i64, i64) {
         let Some(top) = self.buckets.top else { return (i64::MIN, i64::MAX) };
         let Some(cut) = self.groups.borrow().cut(top) else { return (i64::MIN, i64::MAX) };
@@ -133,15 +134,15 @@ impl BucketSearch {
         (i64::MIN, cut.saturating_add(width - 1))
     }
 
-    /// Those of the given times within which a row group, which has rows between the least and the greatest, still matters.
+    /// The part of `times` in which a row group with times from `least` to `greatest` can still change the result.
     fn open_within(&self, times: (i64, i64), (least, greatest): (i64, i64)) -> Option<(i64, i64)> {
         let open = self.open_times();
         let (low, high) = (times.0.max(open.0).max(least), times.1.min(open.1).min(greatest));
         (low <= high).then_some((low, high))
     }
 
-    /// Of times in which rows lie, those that hold all buckets wanted if none of them is empty; the others matter only if
-    /// one is, which is known when the first were added.
+    /// Splits a time range in two: the part that holds the wanted buckets if none is empty, and the rest, read only if
+    /// one is.
     fn nearest(&self, (low, high): (i64, i64)) -> ((i64, i64), Option<(i64, i64)>) {
         let (Some(top), Some(grid)) = (self.buckets.top, self.buckets.grid) else { return ((low, high), None) };
         let width = i64::try_from(top.count).ok().and_then(|count| count.checked_mul(grid.width));
@@ -159,7 +160,7 @@ impl BucketSearch {
     }
 }
 
-/// The type in which a measure's values are told; `None`: a count.
+/// Type of a measure's values in the result; `None`: a count.
 fn value_type(measure: Measure, buckets: &Buckets, columns: &[DataType]) -> Option<DataType> {
     let of = |column: usize| columns.get(column).cloned();
     match measure {
@@ -188,38 +189,38 @@ impl Measure {
 }
 
 impl Top {
-    /// Whether groups from `start` on belong to the end that is wanted, when `cut` is the last bucket that does.
+    /// Whether the group that begins at `start` is wanted, if `cut` is the last wanted bucket.
     pub(super) fn holds(self, cut: i64, start: i64) -> bool {
         if self.newest { start >= cut } else { start <= cut }
     }
 }
 
-/// What a row group is aggregated by.
+/// How a row group is aggregated.
 struct Shape<'a> {
     segment_by: Vec<&'a Column>,
-    /// Positions of the key's columns among them.
+    /// Positions of the key's columns in `segment_by`.
     key: Vec<usize>,
-    /// Of the predicate's columns.
+    /// Positions of the predicate's columns in `segment_by`.
     judged: Vec<usize>,
     time: &'a Column,
     by_series: Vec<(usize, &'a Column, &'a Bound)>,
-    /// Both ends included.
+    /// Wanted times, both ends included.
     times: (i64, i64),
     grid: Option<Grid>,
-    /// With the columns that they look at.
+    /// Measures, each with the column that it reads.
     measures: Vec<(Measure, Option<&'a Column>)>,
 }
 
-/// Series of a row group.
+/// Series of a row group, and which of them are wanted.
 struct Chosen<'a> {
     runs: &'a Runs,
-    /// Those that count.
+    /// One bit per series: whether it is wanted.
     chosen: &'a BooleanBuffer,
-    /// The number of each one's key.
+    /// Number of each series' key.
     ids: &'a [u32],
 }
 
-/// What a row group is added up from: pieces and rows of series, by the run that they belong to.
+/// Pieces and rows from which a row group is added up, each with the run that it belongs to.
 #[derive(Default)]
 struct Parts {
     known: Option<Measured>,
@@ -228,7 +229,7 @@ struct Parts {
 }
 
 impl<F: DiskFile> RowGroupScan<'_, F> {
-    /// Adds the row group to the search's groups; `None` when it must be read as rows.
+    /// Adds the row group to the search's groups; `None` when it must be returned as rows instead.
     pub async fn buckets(&self, search: &BucketSearch) -> Result<Option<Decoded>, EngineError> {
         let Some(shape) = self.shape(search) else { return Ok(None) };
         let Some((least, greatest)) = self.reader.row_group(self.row_group).time else { return Ok(None) };
@@ -252,15 +253,15 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             return Ok(None);
         };
         if let Some(rest) = rest.and_then(|rest| search.open_within(rest, (least, greatest))) {
-            // What was added is not to be added again as rows.
+            // Part of the row group is added already, so it cannot be returned as rows any more.
             let more = self.add_times(search, &shape, &series, rest, &mut loaded).await?;
             rows += more.ok_or_else(|| EngineError::Rows("a row of a series has no time".to_owned()))?;
         }
         Ok(Some(Decoded { rows, bytes_read: loaded.bytes_read }))
     }
 
-    /// Adds what lies between two times, both included, and says how many rows were read for it. `None`: a row has no
-    /// time, and nothing was added.
+    /// Adds the rows between two times, both included, and returns how many had to be read. `None`: a row has no time,
+    /// and nothing was added.
     async fn add_times(
         &self,
         search: &BucketSearch,
@@ -280,7 +281,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(Some(rows.len()))
     }
 
-    /// Where the chosen series are answered for by pieces, and which of their rows must be read.
+    /// Splits the chosen series into pieces that answer for their rows, and rows that must be read.
     async fn parts(&self, shape: &Shape<'_>, series: &Chosen<'_>, times: (i64, i64)) -> Result<Parts, EngineError> {
         let mut parts = Parts::default();
         let Chosen { runs, chosen, .. } = *series;
@@ -307,7 +308,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(parts)
     }
 
-    /// The pieces of the row group, with what is known of the measures in them; `None` where there are none.
+    /// The pieces of the row group with their values of the measures; `None` if it has no pieces.
     async fn known_pieces(&self, shape: &Shape<'_>) -> Result<Option<KnownPieces>, EngineError> {
         if self.reader.time_column() != Some(shape.time.id) {
             return Ok(None);
@@ -326,7 +327,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         KnownPieces::new(pieces, &times, &measured)
     }
 
-    /// The rows, which ascend, of the columns that are measured. `None`: a row has no time.
+    /// Reads the measured columns of the given rows, which must ascend. `None`: a row has no time.
     async fn measured_rows(
         &self,
         shape: &Shape<'_>,
@@ -347,7 +348,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Measured::of_rows(&read.arrays[0], arrays)
     }
 
-    /// `None`: other rows than those of whole series and times are wanted, or what groups them is not what sorts them.
+    /// How the search aggregates this row group. `None`: the rows are not all visible, the bounds select other rows
+    /// than whole series and times, or the segment is not sorted by the grouping columns.
     fn shape(&self, search: &BucketSearch) -> Option<Shape<'_>> {
         // R30.
         if !self.is_all_seen() {
@@ -389,7 +391,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
     }
 }
 
-/// Whether the grid has a bucket for all times from the least to the greatest. Infinite ones are buckets of their own.
+/// Whether the grid has a bucket for every time from the least to the greatest. Infinite times have buckets of their
+/// own, which are not handled here.
 fn has_buckets(grid: Option<Grid>, least: i64, greatest: i64) -> bool {
     let Some(grid) = grid else { return true };
     let start = |time| bucket_start(time, grid.width, grid.origin);
@@ -397,7 +400,7 @@ fn has_buckets(grid: Option<Grid>, least: i64, greatest: i64) -> bool {
     is_finite && start(least).is_some() && start(greatest).is_some_and(|start| start.checked_add(grid.width).is_some())
 }
 
-/// The runs that count; `None`: they cannot all be judged.
+/// The wanted runs; `None`: not all runs can be judged.
 fn choose(shape: &Shape<'_>, predicate: Option<&SeriesPredicate>, runs: &Runs) -> Option<BooleanBuffer> {
     let mut chosen = BooleanBuffer::new_set(runs.len());
     for (position, column, bound) in &shape.by_series {
@@ -415,7 +418,7 @@ fn choose(shape: &Shape<'_>, predicate: Option<&SeriesPredicate>, runs: &Runs) -
     Some(chosen)
 }
 
-/// The rows of a range that may lie between two times; exactly those when its times ascend.
+/// Rows of the range that may lie between two times; exactly those if the times ascend.
 fn within_times(times: &[i64], range: Range<usize>, (low, high): (i64, i64)) -> Range<usize> {
     let within = &times[range.clone()];
     if (low == i64::MIN && high == i64::MAX) || !within.is_sorted() {
@@ -426,8 +429,8 @@ fn within_times(times: &[i64], range: Range<usize>, (low, high): (i64, i64)) -> 
     start..end.max(start)
 }
 
-/// The end of the rows from `from` on that lie in one bucket. Times mostly ascend, and buckets have as many rows as the
-/// one before.
+/// End of the rows from `from` on that lie in the same bucket. Times mostly ascend and buckets mostly have equal
+/// numbers of rows, so `guess`, the size of the previous bucket, is tried first.
 fn end_of(times: &[i64], from: usize, end: usize, guess: usize, (first, last): (i64, i64)) -> usize {
     let within = &times[from..end];
     let is_in = |time: &i64| (first..=last).contains(time);

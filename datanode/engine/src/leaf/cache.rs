@@ -1,6 +1,6 @@
-//! What was found in row groups and is small: series directories, and the columns of the rows at the ends of series (the
-//! last-value cache). Segments never change, so nothing here is ever out of date; whether its rows are seen is the
-//! reader's question (R30). Bounded by bytes: what was not used for longest goes.
+//! Cache of small results from row groups: series directories, and the columns of the rows at the ends of series (the
+//! last-value cache). Segments never change, so no entry is ever out of date. The reader checks whether the rows are
+//! visible (R30). The cache is bounded in bytes; the least recently used entries are evicted.
 
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
@@ -15,10 +15,10 @@ use crate::disk::DiskFile;
 use crate::scan::Ends;
 use crate::segment::SegmentReader;
 
-/// Per shard. The last rows of 4000 series with 12 columns, in 20 row groups of 200 series: 20 x 12 x (200 x 8 bytes +
-/// 120 of an array) = 0.4 MiB.
+/// Size of the cache of one shard. The last rows of 4000 series with 12 columns, in 20 row groups of 200 series, take
+/// 20 x 12 x (200 x 8 bytes + 120 of an array) = 0.4 MiB.
 pub const LEAF_CACHE_BYTES_MAX: usize = 32 << 20;
-/// Of an entry beside what it holds.
+/// Bytes of an entry beside its contents.
 const ENTRY_BYTES: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -33,11 +33,11 @@ enum Held {
     Ends(Rc<EndRows>),
 }
 
-/// The rows at the ends of a row group's series. One entry for all of their columns: looking up each of twenty would cost
-/// more than all else that is done for a row group.
+/// Rows at the ends of a row group's series. One entry has all of their columns: twenty look-ups would cost more than
+/// all other work on a row group.
 pub(super) struct EndRows {
     pub rows: UInt32Array,
-    /// The run of each row.
+    /// Number of each row's run.
     pub run_of: UInt32Array,
     columns: Vec<(ColumnId, ArrayRef)>,
 }
@@ -48,7 +48,7 @@ impl EndRows {
         Self { rows, run_of, columns: Vec::new() }
     }
 
-    /// `None` also when it was read as another type.
+    /// `None` if the column was not read, or was read as another type.
     pub fn column(&self, column: &Column) -> Option<&ArrayRef> {
         let (_, array) = self.columns.iter().find(|(id, _)| *id == column.id)?;
         (*array.data_type() == column.sql_type.arrow()).then_some(array)
@@ -67,14 +67,15 @@ impl EndRows {
     }
 }
 
-/// The reader's address, which no other reader can have while the entry holds its place; row group; what of it.
+/// Address of the reader, row group and kind of result. No other reader can get this address while the entry exists,
+/// because its weak reference keeps the memory.
 type Key = (usize, usize, Piece);
 
 struct Entry<F: DiskFile> {
     reader: Weak<SegmentReader<F>>,
     held: Held,
     bytes: usize,
-    /// Count of uses when this was last used.
+    /// Number of the last use.
     used: u64,
 }
 
@@ -129,7 +130,7 @@ impl<F: DiskFile> LeafCache<F> {
 
     fn put(&self, reader: &Rc<SegmentReader<F>>, row_group: usize, piece: Piece, held: Held, bytes: usize) {
         let bytes = bytes + ENTRY_BYTES;
-        // One that would push out half of all others is not worth it.
+        // An entry that would evict half of all others is not worth it.
         if bytes > self.bytes_max / 2 {
             return;
         }
@@ -146,7 +147,8 @@ impl<F: DiskFile> LeafCache<F> {
         self.uses.get()
     }
 
-    /// Down to three quarters, so that it is looked through seldom. Those of segments that are gone go first.
+    /// Evicts entries until a quarter of the cache is free, so that evictions are rare. Entries of closed segments are
+    /// evicted first.
     fn evict(&self) {
         let mut entries = self.entries.borrow_mut();
         let mut bytes = self.bytes.get();

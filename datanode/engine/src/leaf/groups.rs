@@ -1,4 +1,4 @@
-//! The groups of an aggregation and what was added up for each: a table that ranges of rows are added to.
+//! The groups of an aggregation: a table to which ranges of rows are added.
 
 use std::collections::{BTreeSet, HashMap};
 use std::ops::Range;
@@ -16,11 +16,11 @@ use arrow::row::{RowConverter, SortField};
 use super::measured::{Measured, Values};
 use crate::scan::{Measure, Top};
 
-/// What a key takes besides its bytes: its entry among the keys, and the table of its buckets.
+/// Bytes of a key beside its text: its entry among the keys, and the table of its buckets.
 const KEY_BYTES: usize = 200;
-/// What a group takes besides its measures: key, start, and its entry among the buckets of its key.
+/// Bytes of a group beside its measures: key, start, and its entry among the buckets of its key.
 const GROUP_BYTES: usize = 48;
-/// A measure of a group: its value, whether there is one, the time of a first or last one.
+/// Bytes of a group's measure: its value, whether there is one, and the time of a first or last value.
 const MEASURE_BYTES: usize = 49;
 
 /// The type of sums of integers.
@@ -30,46 +30,46 @@ pub(super) struct Groups {
     measures: Vec<Measure>,
     converter: Option<RowConverter>,
     ids: HashMap<Box<[u8]>, u32>,
-    /// Of all keys.
+    /// Bytes of all keys.
     key_bytes: usize,
-    /// By key.
+    /// Slots of each key.
     places: Vec<Places>,
-    /// By slot, which is a group: its key and the start of its bucket.
+    /// Key of each slot. A slot is one group; `starts` has the start of its bucket.
     keys: Vec<u32>,
     starts: Vec<i64>,
     states: Vec<State>,
-    /// Distinct starts, where only some at one end are wanted.
+    /// Distinct starts, if only the buckets at one end are wanted.
     buckets: Option<BTreeSet<i64>>,
 }
 
-/// What was aggregated: one row per group.
+/// Result of an aggregation: one row per group.
 pub struct GroupStates {
-    /// One per key column.
+    /// One array per key column.
     pub keys: Vec<ArrayRef>,
     /// Starts of buckets; zero without a grid.
     pub buckets: Int64Array,
-    /// One per measure: counts as bigint, sums of integers as numerics without a fraction, of numerics as wide ones of their
-    /// scale, others as their columns.
+    /// One array per measure. Counts are bigints. Sums of integers are numerics without a fraction, sums of floats are
+    /// doubles, and sums of numerics are wide numerics of their scale. All others have the type of their column.
     pub measures: Vec<ArrayRef>,
 }
 
 /// The slots of one key.
 #[derive(Default)]
 struct Places {
-    /// The bucket last asked for.
+    /// Bucket of the last look-up, and its slot.
     last: Option<(i64, u32)>,
     slots: HashMap<i64, u32>,
 }
 
-/// What is known of one measure, by slot.
+/// Values of one measure, by slot.
 enum State {
-    /// No value came yet that would tell the type.
+    /// No value has come yet that determines the type.
     Unknown,
     Counts(Vec<i64>),
     Ints(Known<i64>),
-    /// Sums of integers, and numerics.
+    /// Sums of integers, and values of numerics.
     Decimals(Known<i128>),
-    /// Sums of numerics, which pass what fits on the way to what does.
+    /// Sums of numerics. An intermediate sum may need more than 128 bits even if the result does not.
     Wide(Known<i256>),
     Floats(Known<f64>),
 }
@@ -77,14 +77,14 @@ enum State {
 #[derive(Default)]
 struct Known<T> {
     values: Vec<T>,
-    /// NULL otherwise.
+    /// Whether the slot has a value; NULL otherwise.
     valid: Vec<bool>,
-    /// Of the row that a first or last value comes from.
+    /// Time of the row that a first or last value comes from.
     times: Vec<Option<i64>>,
 }
 
 impl Groups {
-    /// `has_top`: whether [`Self::cut`] will be asked.
+    /// `has_top`: whether [`Self::cut`] will be called.
     pub fn new(measures: &[Measure], has_top: bool) -> Self {
         let state = |measure: &Measure| match measure {
             Measure::Rows | Measure::Count(_) => State::Counts(Vec::new()),
@@ -108,8 +108,8 @@ impl Groups {
         self.keys.len()
     }
 
-    /// Bytes that all groups take, about, when so many keys of so many bytes and so many groups come. Vectors may be twice
-    /// as long as what is in them, and each group's key is written out at the end.
+    /// Estimated bytes of all groups after `keys` more keys of `key_bytes` bytes and `groups` more groups. Vectors may
+    /// be twice as long as their contents, and each group's key is written out at the end.
     pub fn bytes_with(&self, keys: usize, key_bytes: usize, groups: usize) -> usize {
         let (keys, groups) = (self.places.len() + keys, self.len() + groups);
         let key_bytes = self.key_bytes + key_bytes;
@@ -117,7 +117,7 @@ impl Groups {
         keys * KEY_BYTES + key_bytes + groups.saturating_mul(of_group)
     }
 
-    /// The number of each of these keys.
+    /// Numbers of these keys. A new key gets the next number.
     pub fn keys(&mut self, columns: &[ArrayRef], count: usize) -> Result<Vec<u32>, ArrowError> {
         if columns.is_empty() {
             if self.places.is_empty() {
@@ -150,7 +150,7 @@ impl Groups {
         Ok(ids)
     }
 
-    /// Adds rows or pieces that are all of one group.
+    /// Adds rows or pieces that all belong to one group.
     pub fn add(&mut self, key: u32, start: i64, rows: Range<usize>, measured: &Measured) {
         let slot = self.slot(key, start);
         for (at, (measure, state)) in self.measures.iter().zip(&mut self.states).enumerate() {
@@ -178,14 +178,14 @@ impl Groups {
         slot as usize
     }
 
-    /// The bucket that ends those wanted, when there are so many.
+    /// The last wanted bucket, or `None` if there are not enough buckets.
     pub fn cut(&self, top: Top) -> Option<i64> {
         let index = top.count.checked_sub(1)?;
         let mut buckets = self.buckets.as_ref()?.iter();
         if top.newest { buckets.nth_back(index).copied() } else { buckets.nth(index).copied() }
     }
 
-    /// All groups, or those that `cut` leaves; nothing is left here.
+    /// Returns all groups, or only those that `cut` leaves. The table is empty afterwards.
     pub fn take(
         &mut self,
         cut: Option<(i64, Top)>,
@@ -210,7 +210,7 @@ impl Groups {
         }
     }
 
-    /// The key of each slot.
+    /// Key columns with one row per slot.
     fn key_columns(&self) -> Result<Vec<ArrayRef>, ArrowError> {
         let Some(converter) = &self.converter else { return Ok(Vec::new()) };
         let mut by_id: Vec<&[u8]> = vec![&[]; self.ids.len()];
@@ -256,7 +256,7 @@ impl State {
             Self::Decimals(mut known) => {
                 known.grow(count);
                 let numbers = Decimal128Array::new(known.values.into(), Some(NullBuffer::from(known.valid)));
-                // Its scale is that of the numbers.
+                // `data_type` has the scale of the numbers.
                 return Ok(Arc::new(numbers.with_data_type(data_type.unwrap_or(&SUM_OF_INTEGERS).clone())));
             }
             Self::Floats(mut known) => {
@@ -306,14 +306,14 @@ impl<T: Copy + Default> Known<T> {
         self.valid.resize(self.values.len(), false);
     }
 
-    /// Puts a value in, or what `merge` makes of it and the one that is there.
+    /// Stores a value, or what `merge` makes of it and the stored one.
     fn merge(&mut self, slot: usize, value: T, merge: impl FnOnce(T, T) -> T) {
         self.grow(slot + 1);
         self.values[slot] = if self.valid[slot] { merge(self.values[slot], value) } else { value };
         self.valid[slot] = true;
     }
 
-    /// Puts the value of a row at `time` in when that is better than what is there.
+    /// Stores the value of a row at `time` if this time is better than the stored one.
     fn replace(&mut self, slot: usize, time: i64, value: Option<T>, is_better: impl FnOnce(i64, i64) -> bool) {
         self.grow(slot + 1);
         self.times.resize(self.values.len(), None);
@@ -325,7 +325,7 @@ impl<T: Copy + Default> Known<T> {
     }
 }
 
-/// `at`: the measure's place among them.
+/// Adds rows to one slot of a measure; `at` is the position of the measure.
 fn add_to(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>, measured: &Measured, at: usize) {
     let (firsts, lasts, values) = (measured.firsts(), measured.lasts(), measured.values(at));
     match (measure, values) {
@@ -346,7 +346,7 @@ fn add_to(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>,
         }
         (Measure::Sum(_), Some(values @ Values::Int(_))) => {
             let ints = &values.ints()[rows.clone()];
-            // 2^63 of the greatest ones fit.
+            // Cannot overflow: a sum of 2^63 of the greatest integers fits.
             let sum = match nulls_of(values.nulls(), rows) {
                 None => ints.iter().map(|int| i128::from(*int)).sum(),
                 Some(nulls) if nulls.null_count() == nulls.len() => return,
@@ -373,7 +373,7 @@ fn add_to(measure: Measure, state: &mut State, slot: usize, rows: &Range<usize>,
             end_value(state, slot, row, firsts[row], values, |time, known| time < known);
         }
         (Measure::Last(_), Some(values)) => {
-            // Of equal times the row that came first.
+            // Of rows with equal times, the first one counts.
             let Some(row) = rows.clone().rev().max_by_key(|row| lasts[*row]) else { return };
             end_value(state, slot, row, lasts[row], values, |time, known| time > known);
         }
@@ -489,7 +489,7 @@ fn end_value(
     }
 }
 
-/// SQL's order of doubles: NaN is the greatest. Of equal zeros the first stays.
+/// Order of doubles in SQL: NaN is the greatest. Of equal zeros the first one stays.
 fn lesser(a: f64, b: f64) -> f64 {
     if b < a || (a.is_nan() && !b.is_nan()) { b } else { a }
 }
@@ -498,7 +498,7 @@ fn greater(a: f64, b: f64) -> f64 {
     if b > a || (b.is_nan() && !a.is_nan()) { b } else { a }
 }
 
-/// Lanes that the compiler keeps in vector registers.
+/// Values per step, which the compiler keeps in vector registers.
 const LANES: usize = 8;
 
 fn least(values: &[f64]) -> Option<f64> {
@@ -522,7 +522,7 @@ fn by_lanes(values: &[f64], better: fn(f64, f64) -> f64) -> Option<f64> {
     best.iter().chain(rest).copied().reduce(better)
 }
 
-/// 2^128 numerics fit.
+/// Sum of numerics, which cannot overflow: 2^128 of them fit.
 fn wide_sum<I: Iterator<Item = i128>>(values: impl Fn() -> I) -> i256 {
     match values().try_fold(0i128, i128::checked_add) {
         Some(sum) => i256::from_i128(sum),
@@ -530,7 +530,7 @@ fn wide_sum<I: Iterator<Item = i128>>(values: impl Fn() -> I) -> i256 {
     }
 }
 
-/// `None`: all are NULL.
+/// `None`: all values are NULL.
 fn sum(values: &[f64], nulls: Option<&NullBuffer>) -> Option<f64> {
     if let Some(nulls) = nulls {
         return nulls.valid_indices().map(|row| values[row]).reduce(|a, b| a + b);

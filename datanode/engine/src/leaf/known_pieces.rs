@@ -1,5 +1,5 @@
-//! Pieces that answer for their rows: those that lie in one bucket and between the bounds on time, and of which all measures
-//! are known. Rows of the others are read, as far as they may lie between the bounds.
+//! Pieces that answer for their rows. A piece can do this if it lies in one bucket and within the bounds on time, and
+//! if its statistics have all measures. The rows of other pieces are read if they may lie within the bounds.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -16,20 +16,20 @@ use crate::segment::{PieceColumn, Pieces};
 /// The pieces of a row group.
 pub(super) struct KnownPieces {
     pieces: Rc<Pieces>,
-    /// Times alone, one entry per piece.
+    /// First and last time of each piece, without measures.
     times: Measured,
-    /// `None`: no piece answers for its rows.
+    /// Values of the measures, one per piece; `None`: no piece answers for its rows.
     pub measured: Option<Measured>,
-    /// Those of which all measures are known; `None`: all of them.
+    /// Pieces whose measures are all known; `None`: every piece.
     known: Option<BooleanBuffer>,
 }
 
-/// What becomes of a piece.
+/// How a piece is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
-    /// No row lies between the bounds.
+    /// Skipped, since no row lies within the bounds.
     Nothing,
-    /// It answers for all of its rows.
+    /// Added as a whole: its statistics answer for all rows.
     Whole,
     Rows,
 }
@@ -60,7 +60,7 @@ impl KnownPieces {
         Ok(Some(Self { pieces, times: Measured::of_times(&firsts, &lasts, Vec::new()), measured, known }))
     }
 
-    /// Tells which pieces answer for rows of a series, and which of its rows must be read. Both ascend.
+    /// Splits the rows of a series into pieces that answer for them, and rows that must be read. Both ascend.
     pub fn split(
         &self,
         series: Range<usize>,
@@ -98,7 +98,7 @@ impl KnownPieces {
     }
 }
 
-/// What a measure looks at in pieces; `None`: that is not known.
+/// Values that a measure reads from the pieces; `None`: they are unknown.
 fn values_of(
     measure: Measure,
     column: Option<&PieceColumn>,

@@ -1,4 +1,4 @@
-//! What measures look at: values of rows, or of pieces that stand for their rows, one entry each in every array.
+//! Input of the measures: values of rows, or of pieces that stand for their rows. Every array has one entry for each.
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::buffer::NullBuffer;
@@ -12,10 +12,10 @@ use crate::scan::Measure;
 
 /// Rows or pieces, in the order of the row group.
 pub(super) struct Measured {
-    /// Time of the first and of the last row of each.
+    /// Time of the first and of the last row; for a single row both are its own time.
     firsts: Int64Array,
     lasts: Int64Array,
-    /// One per measure.
+    /// Values for each measure.
     values: Vec<Option<Values>>,
 }
 
@@ -24,9 +24,9 @@ pub(super) enum Values {
     Int(ArrayRef),
     Float(ArrayRef),
     Decimal(ArrayRef),
-    /// Of rows, or of values that are not NULL, in each piece.
+    /// Number of rows, or of values that are not NULL, in each piece.
     Counts(Int64Array),
-    /// Only whether they are NULL is asked.
+    /// Values of another type, of which only NULLs matter.
     Other(ArrayRef),
 }
 
@@ -41,7 +41,7 @@ impl Measured {
         Ok(Some(Self::of_times(&times, &times, values)))
     }
 
-    /// Both as [`integers`] makes them.
+    /// Both arrays must come from [`integers`].
     pub fn of_times(firsts: &ArrayRef, lasts: &ArrayRef, values: Vec<Option<Values>>) -> Self {
         Self { firsts: firsts.as_primitive().clone(), lasts: lasts.as_primitive().clone(), values }
     }
@@ -58,7 +58,7 @@ impl Measured {
         self.lasts.values()
     }
 
-    /// Of the measure at that place.
+    /// Values for the measure at position `at`.
     pub fn values(&self, at: usize) -> Option<&Values> {
         self.values.get(at)?.as_ref()
     }
@@ -103,7 +103,7 @@ impl Values {
     }
 }
 
-/// Whether a column of that type has the measure here.
+/// Whether the measure can be computed here for a column of this type.
 pub(super) fn can_measure(measure: Measure, data_type: &DataType) -> bool {
     use DataType::{Decimal128, Float32, Float64, Int16, Int32, Int64};
     let is_number = matches!(data_type, Int16 | Int32 | Int64 | Float32 | Float64 | Decimal128(..));

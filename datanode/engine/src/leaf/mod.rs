@@ -1,5 +1,5 @@
-//! Reading less of a row group than its rows: predicate columns first, series by the directory, the ends of series from
-//! a cache. What a reader gets is always at least what it asked for; who asked finds the rest of the way.
+//! Ways to read less of a row group than all its rows: predicate columns first, series by the directory, the ends of
+//! series from a cache. A reader gets at least the rows that it asked for, and must filter them itself.
 
 use std::cell::RefCell;
 use std::rc::Rc;
@@ -30,14 +30,14 @@ pub(crate) use within::within;
 /// Which of a chunk's rows a reader wants.
 #[derive(Clone)]
 pub enum Want {
-    /// All rows that may lie within the bounds. Of series that one of the predicates leaves out none is wanted.
+    /// All rows that may lie within the bounds, except those of series that a predicate excludes.
     Rows(Rc<Vec<SeriesPredicate>>),
-    /// Those that decide about series. The bounds are the whole predicate, but for what only reads the key.
+    /// Rows that decide about series. The bounds must be the whole predicate, except for conditions on the key alone.
     Series(Rc<SeriesSearch>),
-    /// Answers, and the rows that no answer holds. The bounds are the whole predicate.
+    /// Answers, and the rows that no answer covers. The bounds must be the whole predicate.
     Facts(Vec<Fact>),
-    /// Aggregates of groups, and the rows that are in none of them. The bounds and the search's predicate are the whole
-    /// predicate.
+    /// Aggregates of groups, and the rows that none of them covers. The bounds and the search's predicate must be the
+    /// whole predicate.
     Buckets(Rc<BucketSearch>),
 }
 
@@ -47,7 +47,7 @@ impl Default for Want {
     }
 }
 
-/// A search over one or several chunks, best from the newest to the oldest.
+/// State of a search over one or several chunks, best searched from the newest to the oldest.
 pub struct SeriesSearch {
     pub series: Series,
     pub(crate) newest: RefCell<Newest>,

@@ -1,4 +1,4 @@
-//! The newest time that a search for last points has found of each series, so that older row groups need not be read.
+//! The newest time of each series that a search for last points has found, so that older row groups need not be read.
 
 use std::collections::HashMap;
 
@@ -6,10 +6,11 @@ use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::Int64Type;
 use arrow::row::{RowConverter, Rows, SortField};
 
-/// Series that are remembered: 1 Mi of 60 bytes each are 60 MiB, for the length of one query. Others are read.
+/// Most series that are remembered: 1 Mi of 60 bytes each are 60 MiB, for the length of one query. Further series are
+/// read.
 const SERIES_MAX: usize = 1 << 20;
 
-/// Grows while a search goes on, from chunk to chunk.
+/// Newest times found so far, which grow from chunk to chunk of a search.
 #[derive(Default)]
 pub struct Newest {
     converter: Option<RowConverter>,
@@ -17,7 +18,7 @@ pub struct Newest {
 }
 
 impl Newest {
-    /// Whether all these series were found at a later time than `upto`.
+    /// Whether a later time than `upto` was found for all these series.
     #[must_use]
     pub fn has_all_after(&mut self, keys: &[ArrayRef], series: usize, upto: i64) -> bool {
         if self.times.is_empty() {
@@ -31,7 +32,7 @@ impl Newest {
         }
     }
 
-    /// Remembers that rows of these series were found at these times.
+    /// Notes that rows of these series were found at these times.
     pub fn note(&mut self, keys: &[ArrayRef], times: &ArrayRef) {
         let Some(times) = super::runs::integers(times) else { return };
         let times = times.as_primitive::<Int64Type>().values();

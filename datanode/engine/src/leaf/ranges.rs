@@ -1,4 +1,4 @@
-//! Rows of a row group as ascending ranges: what a reader still wants of it.
+//! Rows of a row group as ascending ranges: those that a reader still wants.
 
 use std::ops::Range;
 
@@ -47,7 +47,7 @@ impl RowRanges {
         self.0.iter().cloned().flatten()
     }
 
-    /// Adds rows behind all others.
+    /// Adds rows, which must come after all others.
     pub fn push(&mut self, rows: Range<usize>) {
         if rows.is_empty() {
             return;
@@ -66,7 +66,7 @@ impl RowRanges {
         while let ([first, rest_a @ ..], [second, rest_b @ ..]) = (a, b) {
             let start = first.start.max(second.start);
             both.push(start..first.end.min(second.end).max(start));
-            // The one that ends first has nothing in common with what follows in the other.
+            // The range that ends first cannot overlap a later range of the other side.
             if first.end <= second.end {
                 a = rest_a;
             } else {
@@ -76,7 +76,7 @@ impl RowRanges {
         both
     }
 
-    /// Rows that are in either; none is in both.
+    /// Rows that are in either; no row may be in both.
     #[must_use]
     pub fn or(self, other: Self) -> Self {
         let mut ranges = self.0;
@@ -87,7 +87,7 @@ impl RowRanges {
         either
     }
 
-    /// Those of the rows whose bit is set: one bit for each of these rows.
+    /// The rows whose bit is set; `bits` has one bit for each of the rows.
     #[must_use]
     pub fn keep(&self, bits: &BooleanBuffer) -> Self {
         let mut kept = Self::default();

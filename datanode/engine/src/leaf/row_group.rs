@@ -1,5 +1,6 @@
-//! One row group as a reader wants it: only rows that may lie within its bounds, or only the rows at the ends of series.
-//! Predicate columns are read first, then only what survives needs the others; series are told apart by the directory.
+//! Reads from a row group only the rows that may lie within the bounds, or only the rows at the ends of series.
+//! Predicate columns are read first, and the other columns only for the rows that remain. The directory tells series
+//! apart.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -9,8 +10,8 @@ use arrow::array::{Array, ArrayRef, BooleanArray, UInt32Array, new_empty_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{filter, take};
 use arrow::error::ArrowError;
-use meridian_proto::ColumnId;
 use meridian_proto::schema::{Column, TableSchema};
+use meridian_proto::{ColumnId, Ts};
 
 use super::buckets::SeriesPredicate;
 use super::cache::{EndRows, LeafCache};
@@ -27,26 +28,28 @@ use crate::visibility::View;
 
 pub struct RowGroupScan<'a, F: DiskFile> {
     pub reader: &'a Rc<SegmentReader<F>>,
-    /// One that its zone maps do not exclude.
+    /// A row group that its zone maps do not exclude.
     pub row_group: usize,
     pub schema: &'a TableSchema,
     pub bounds: &'a [Bound],
-    /// `None` in a staged run: that it is read at all says that its rows are seen.
+    /// `None` for a staged run: only a reader that sees all its rows reads it.
     pub view: Option<&'a View>,
+    /// Deleted rows, sorted.
+    pub hidden: Option<Rc<[u32]>>,
     pub cache: &'a LeafCache<F>,
 }
 
 /// Some rows of a row group.
 pub struct Found {
-    /// Those asked for, in that order.
+    /// The requested columns, in the requested order.
     pub columns: Vec<ArrayRef>,
     pub rows: usize,
-    /// Whether rows outside of the bounds were all left out.
+    /// Whether all rows outside of the bounds were left out.
     pub is_exact: bool,
     pub bytes_read: u64,
 }
 
-/// Columns that were read, whole.
+/// Columns that were read, and the number of bytes read for them.
 #[derive(Default)]
 pub(super) struct Loaded {
     arrays: Vec<(ColumnId, ArrayRef)>,
@@ -62,11 +65,11 @@ impl Loaded {
 /// A bound with its column.
 type ColumnBound<'b> = (&'b Column, &'b Bound);
 
-/// Rows that are still wanted, and what was read of them.
+/// Rows that are still wanted, with the columns that were read of them.
 struct Narrowed {
     rows: RowRanges,
     columns: Loaded,
-    /// Whether rows outside of the bounds were all left out.
+    /// Whether all rows outside of the bounds were left out.
     is_exact: bool,
 }
 
@@ -86,18 +89,23 @@ impl Narrowed {
 }
 
 impl<F: DiskFile> RowGroupScan<'_, F> {
-    /// Whether all rows are seen and lie within all bounds, so that the row group can be answered for as a whole. R30:
-    /// the greatest commit timestamp is at or below the snapshot; segments hold no deletes, stages are runs of their own.
+    /// Whether all rows are visible and lie within all bounds, so that statistics can answer for the whole row group.
+    /// R30: the greatest commit timestamp is at or below the snapshot, no row is deleted, and stages are in runs of
+    /// their own.
     pub fn is_whole(&self) -> bool {
         self.is_all_seen() && self.open_bounds().is_empty()
     }
 
     pub(super) fn is_all_seen(&self) -> bool {
         let commits = self.reader.row_group(self.row_group).commits;
+        self.hidden.is_none() && self.is_all_committed(commits)
+    }
+
+    fn is_all_committed(&self, commits: Option<(Ts, Ts)>) -> bool {
         self.view.is_none_or(|view| commits.is_none_or(|(_, max)| view.sees(max)))
     }
 
-    /// Bounds that zone maps do not settle.
+    /// Bounds that the zone maps leave open.
     pub(super) fn open_bounds(&self) -> Vec<&Bound> {
         let statistics = self.reader.statistics(self.row_group);
         self.bounds.iter().filter(|bound| !statistics.is_within(self.schema, bound)).collect()
@@ -107,13 +115,14 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         self.reader.row_group(self.row_group).rows
     }
 
-    /// The seen rows that may lie within the bounds, of series that no predicate leaves out: first by series, then by time, both without reading a row where
-    /// directories tell, then by the other columns of bounds. Only rows that are left are read of the columns wanted.
+    /// The visible rows that may lie within the bounds, except those of series that a predicate excludes. Rows are
+    /// narrowed by series, then by time, both without a read of rows where directories suffice, and then by the other
+    /// columns of bounds. The requested columns are read only for the rows that remain.
     pub async fn rows(&self, columns: &[Column], predicates: &[SeriesPredicate]) -> Result<Found, EngineError> {
         self.rows_among(RowRanges::all(self.row_count()), columns, predicates, None).await
     }
 
-    /// As [`Self::rows`], of these rows only. `known`: the series directory, when the caller has it.
+    /// Like [`Self::rows`], for these rows only. `known`: the series directory, if the caller has it.
     pub(super) async fn rows_among(
         &self,
         mut rows: RowRanges,
@@ -152,7 +161,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         self.gather(columns, runs.as_deref(), left).await
     }
 
-    /// The predicates that the series directory can be asked, with the positions of their columns in it.
+    /// The predicates that the series directory can answer, with the positions of their columns in it.
     pub(super) fn judges<'b>(&self, predicates: &'b [SeriesPredicate]) -> Vec<(&'b SeriesPredicate, Vec<usize>)> {
         let Some(segment_by) = self.segment_by().filter(|_| !predicates.is_empty()) else { return Vec::new() };
         let place = |position: &usize| {
@@ -163,7 +172,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         predicates.iter().filter_map(|predicate| Some((predicate, places(predicate)?))).collect()
     }
 
-    /// Columns whose pages [`Self::rows`] reads first, of those wanted: the others wait for what bounds leave.
+    /// Columns whose pages [`Self::rows`] reads first. The others are read only after bounds have narrowed the rows.
     pub fn first_read(&self, columns: &[Column], predicates: &[SeriesPredicate]) -> Vec<Column> {
         let open = self.open_bounds();
         let (by_series, by_row) = self.split_bounds(&open);
@@ -174,8 +183,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         }
     }
 
-    /// Leaves out pieces outside of the bounds on time, and rows outside of them in pieces that one cuts; returns the other
-    /// bounds, or all when there are no pieces.
+    /// Drops pieces outside of the bounds on time, and the rows outside of them in pieces that a bound cuts. Returns
+    /// the other bounds, or all bounds when there are no pieces.
     async fn narrow_by_time<'b>(
         &self,
         left: &mut Narrowed,
@@ -211,7 +220,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(others)
     }
 
-    /// Rows that may lie within the bounds on time, as far as pieces tell without any row. `None`: they do not.
+    /// Rows that may lie within the bounds on time, judged by pieces without a read of rows. `None`: there are no such
+    /// bounds or no pieces.
     pub(super) async fn rows_in_time(&self) -> Result<Option<RowRanges>, EngineError> {
         let open = self.open_bounds();
         let (by_time, _) = self.split_time_bounds(self.split_bounds(&open).1.into_iter());
@@ -225,7 +235,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(Some(rows.map(|piece| pieces.rows_of(piece)).collect()))
     }
 
-    /// Bounds on time that say a range, and the others.
+    /// Splits the bounds into those that are a range of time, and the others.
     fn split_time_bounds<'b>(
         &self,
         bounds: impl Iterator<Item = (&'b Column, &'b Bound)>,
@@ -234,8 +244,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         bounds.partition(|(column, bound)| Some(column.id) == time && ends_of(bound).is_some())
     }
 
-    /// Leaves out rows outside of bounds on columns that are dictionaries here: the bound is asked of each distinct value
-    /// once. Returns the other bounds.
+    /// Drops rows outside of bounds on columns that are stored as dictionaries here: each distinct value is compared
+    /// only once. Returns the other bounds.
     async fn narrow_by_term<'b>(
         &self,
         left: &mut Narrowed,
@@ -263,7 +273,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(others)
     }
 
-    /// Leaves out rows outside of bounds by reading their columns.
+    /// Drops rows outside of the bounds, whose columns are read for it.
     async fn narrow_by_row(&self, left: &mut Narrowed, bounds: Vec<(&Column, &Bound)>) -> Result<(), EngineError> {
         if bounds.is_empty() || left.rows.is_empty() {
             return Ok(());
@@ -282,7 +292,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         left.keep(&wanted)
     }
 
-    /// At least the rows at the ends of the series, of the seen rows within the bounds; more when they cannot be told.
+    /// At least the rows at the ends of the series, among the visible rows within the bounds; more when the ends cannot
+    /// be determined.
     pub async fn series(
         &self,
         columns: &[Column],
@@ -300,17 +311,17 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
             })
             .collect();
         let (Some(segment_by), Some(key), Some(time)) = (&segment_by, key, column(&series.time)) else {
-            // Not sorted by these series.
+            // The row group is not sorted by these series.
             return self.rows(columns, &[]).await;
         };
         let search = Search { segment_by, key: &key, time, series, newest };
-        // A bound on the key takes or leaves whole series: those too many fall to the filter above.
+        // A bound on the key selects whole series. The filter above this scan removes the series that are too many.
         let is_of_key = |bound: &&Bound| series.key.contains(&bound.column);
         let is_whole = self.is_all_seen() && self.open_bounds().iter().all(is_of_key);
         if is_whole { self.whole_ends(columns, &search).await } else { self.ragged_ends(columns, &search).await }
     }
 
-    /// Of a row group that counts as a whole: from the cache, or into it.
+    /// The ends in a row group whose rows all count, taken from the cache or added to it.
     async fn whole_ends(&self, columns: &[Column], search: &Search<'_>) -> Result<Found, EngineError> {
         let ends = search.series.ends;
         let mut loaded = Loaded::default();
@@ -342,7 +353,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(Found { columns: held, rows: known.rows.len(), is_exact: true, bytes_read: loaded.bytes_read })
     }
 
-    /// The rows at the ends with all of these columns: those that were not known are made from the directory, or read.
+    /// The rows at the ends with all of these columns. Missing columns are made from the directory, or read.
     async fn with_end_columns(
         &self,
         known: Rc<EndRows>,
@@ -400,16 +411,16 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         })
     }
 
-    /// Rows among which the ends of all series are, where pieces tell.
+    /// Rows that contain the ends of all series, judged by pieces; `None` when there are none.
     async fn end_pieces(&self, runs: &Runs, search: &Search<'_>) -> Result<Option<RowRanges>, EngineError> {
         let Some(pieces) = self.reader.pieces(self.row_group).await? else { return Ok(None) };
         let times = self.reader.piece_statistics(self.row_group, search.time).await?;
         Ok(times.and_then(|times| runs.end_pieces(&pieces, &times, search.series.ends)))
     }
 
-    /// Whether later rows of all these series were found before.
+    /// Whether later rows of all these series were found already.
     fn is_older(&self, runs: &Runs, search: &Search<'_>) -> bool {
-        // Looking for the first ones too, an older row group is just what is wanted.
+        // A search for first rows needs the older row groups, too.
         let ends = search.series.ends;
         let Some((_, max)) = self.reader.row_group(self.row_group).time.filter(|_| ends.last && !ends.first) else {
             return false;
@@ -418,7 +429,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         search.newest.borrow_mut().has_all_after(&keys, runs.len(), max)
     }
 
-    /// Of a row group of which only some rows count.
+    /// The ends in a row group of which only some rows count.
     async fn ragged_ends(&self, columns: &[Column], search: &Search<'_>) -> Result<Found, EngineError> {
         let mut wanted = columns.to_vec();
         wanted.extend(search.segment_by.iter().map(|column| (*column).clone()));
@@ -443,7 +454,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(found)
     }
 
-    /// Bounds on series with their column's position in the directory, and those on rows.
+    /// Splits the bounds into those on columns of the series directory, with the position there, and those on rows.
     #[expect(clippy::type_complexity, reason = "two lists that live for two lines")]
     pub(super) fn split_bounds<'b>(
         &'b self,
@@ -462,19 +473,19 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         (by_series, by_row)
     }
 
-    /// The columns that rows are sorted by before time; `None` when the table has one of them no longer.
+    /// The columns by which rows are sorted before time; `None` when the table has dropped one of them.
     pub(super) fn segment_by(&self) -> Option<Vec<&Column>> {
         let column = |id: &ColumnId| self.schema.position_of(*id).map(|at| &self.schema.columns[at]);
         self.reader.segment_by().iter().map(column).collect()
     }
 
-    /// The series directory. Call only when the table has all columns of it.
+    /// The series directory. Call this only when the table has all columns of it.
     pub(super) async fn runs(&self, loaded: &mut Loaded) -> Result<Rc<Runs>, EngineError> {
         if let Some(runs) = self.cache.runs(self.reader, self.row_group) {
             return Ok(runs);
         }
         let columns: Vec<Column> = self.segment_by().unwrap_or_default().into_iter().cloned().collect();
-        // Series begin with pieces: looking at the first row of each is enough.
+        // Every series begins with a piece, so the first row of each piece is enough.
         let heads = self.reader.pieces(self.row_group).await?.map(|pieces| pieces.starts.clone());
         let keys = match &heads {
             Some(heads) => {
@@ -494,18 +505,18 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(runs)
     }
 
-    /// The column in the directory, when it is one of the series' own.
+    /// The column's values in the directory, if it is a segment-by column.
     fn key_of<'r>(&self, runs: Option<&'r Runs>, column: &Column) -> Option<&'r ArrayRef> {
         let position = self.reader.segment_by().iter().position(|id| *id == column.id)?;
         runs.map(|runs| runs.keys(position)).filter(|key| *key.data_type() == column.sql_type.arrow())
     }
 
-    /// Reads those columns that were not read yet.
+    /// Reads the columns that were not read yet, for all rows.
     pub(super) async fn load(&self, columns: &[Column], loaded: &mut Loaded) -> Result<(), EngineError> {
         self.load_into(columns, &RowRanges::all(self.row_count()), loaded).await
     }
 
-    /// Reads those columns of the rows that are left that were not read yet.
+    /// Reads the columns that were not read yet, for the rows that remain.
     async fn load_rows(&self, columns: &[Column], left: &mut Narrowed) -> Result<(), EngineError> {
         self.load_into(columns, &left.rows, &mut left.columns).await
     }
@@ -526,16 +537,22 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(())
     }
 
-    /// Leaves out rows that are not seen.
+    /// Drops rows that the reader does not see.
     async fn hide_unseen(&self, left: &mut Narrowed) -> Result<(), EngineError> {
-        let Some(view) = self.view.filter(|_| !self.is_all_seen()) else { return Ok(()) };
+        if let Some(hidden) = &self.hidden {
+            let is_left: BooleanBuffer =
+                left.rows.rows().map(|row| hidden.binary_search(&(row as u32)).is_err()).collect();
+            left.keep(&is_left)?;
+        }
+        let commits = self.reader.row_group(self.row_group).commits;
+        let Some(view) = self.view.filter(|_| !self.is_all_committed(commits)) else { return Ok(()) };
         let read = self.reader.read_ranges(self.row_group, &[], left.rows.as_slice(), &breathe_reading).await?;
         left.columns.bytes_read += read.bytes_read;
         let Some(commits) = read.commits else { return Ok(()) };
         left.keep(&BooleanBuffer::collect_bool(left.rows.count(), |row| view.sees(commits.get(row))))
     }
 
-    /// The columns of the rows that are left and seen; those that `runs` hold are made from the directory.
+    /// The columns of the visible rows that remain. Columns of the directory `runs` are made from it.
     async fn gather(&self, columns: &[Column], runs: Option<&Runs>, mut left: Narrowed) -> Result<Found, EngineError> {
         if !left.rows.is_empty() {
             self.hide_unseen(&mut left).await?;
@@ -581,7 +598,7 @@ struct Search<'a> {
 impl Search<'_> {
     /// The key of each end.
     fn keys(&self, runs: &Runs, run_of: &UInt32Array) -> Result<Vec<ArrayRef>, EngineError> {
-        // Every run has an end, so as many ends as runs are one each.
+        // Every run has an end. If there are as many ends as runs, each run has exactly one.
         if run_of.len() == runs.len() {
             return Ok(self.key.iter().map(|position| ArrayRef::clone(runs.keys(*position))).collect());
         }
@@ -589,13 +606,13 @@ impl Search<'_> {
     }
 }
 
-/// Both ends of what all bounds on time leave, included.
+/// Range of time that all bounds together leave, both ends included.
 fn time_range(bounds: &[(&Column, &Bound)]) -> (i64, i64) {
     let ends = bounds.iter().filter_map(|(_, bound)| ends_of(bound));
     ends.fold((i64::MIN, i64::MAX), |all, ends| (all.0.max(ends.0), all.1.min(ends.1)))
 }
 
-/// Both ends of a bound on time, included; `None` when one is of another kind.
+/// Range of a bound on time, both ends included; `None` when an end is no time.
 fn ends_of(bound: &Bound) -> Option<(i64, i64)> {
     let end = |end: &Option<Value>, open| match end {
         None => Some(open),

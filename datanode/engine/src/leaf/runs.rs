@@ -1,5 +1,5 @@
-//! The series directory of a row group: where each series' rows lie. Rows are sorted by series, so a series is one run;
-//! nothing here goes wrong if it is several.
+//! The series directory of a row group: which rows each series has. Rows are sorted by series, so a series is one run.
+//! A series that has several runs does no harm here.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use crate::scan::Ends;
 use crate::segment::{PieceColumn, Pieces};
 
 pub struct Runs {
-    /// One row per run and array per segment-by column, in that order.
+    /// Keys of the runs: one array per segment-by column, one row per run.
     keys: Vec<ArrayRef>,
     /// First row of each run; the first one is 0.
     starts: Vec<u32>,
@@ -35,7 +35,8 @@ impl Runs {
         Ok(Self { keys, starts, rows })
     }
 
-    /// As [`Self::of`], where the columns only have the rows in which runs may begin. `None`: they have all.
+    /// Like [`Self::of`], for columns that contain only the rows `heads`, in which runs may begin. `None`: they contain
+    /// all rows.
     pub fn of_heads(columns: &[ArrayRef], heads: Option<&[u32]>, rows: usize) -> Result<Self, ArrowError> {
         let Some(heads) = heads else { return Self::of(columns, rows) };
         let Self { keys, starts, .. } = Self::of(columns, heads.len())?;
@@ -47,7 +48,7 @@ impl Runs {
         self.starts.len()
     }
 
-    /// By position among the segment-by columns.
+    /// Keys of all runs in one segment-by column, by its position among them.
     #[must_use]
     pub fn keys(&self, position: usize) -> &ArrayRef {
         &self.keys[position]
@@ -65,13 +66,13 @@ impl Runs {
         self.starts[run] as usize..end
     }
 
-    /// The rows of the runs.
+    /// The rows of the selected runs.
     #[must_use]
     pub fn rows_of(&self, runs: &BooleanBuffer) -> RowRanges {
         runs.set_indices().map(|run| self.range(run)).collect()
     }
 
-    /// The run of each of the rows, which ascend.
+    /// Number of the run of each row. The rows must ascend.
     #[must_use]
     pub fn runs_of(&self, rows: impl Iterator<Item = usize>) -> UInt32Array {
         let mut run = 0;
@@ -84,8 +85,9 @@ impl Runs {
         UInt32Array::from_iter_values(rows.map(run_of))
     }
 
-    /// Rows that stand for their runs, ascending: of each run those with the least and the greatest time, all of them
-    /// where times are equal; or its first row when neither is asked for. `None`: the times have no such ends.
+    /// Rows that stand for their runs, ascending: those with the least and the greatest time of each run, all of them
+    /// where several rows have that time. Without either end it is the run's first row. `None`: a time is NULL or of
+    /// another type.
     #[must_use]
     pub fn ends(&self, times: Option<&ArrayRef>, ends: Ends) -> Option<UInt32Array> {
         if ends == Ends::ANY {
@@ -105,7 +107,8 @@ impl Runs {
         Some(UInt32Array::from(rows))
     }
 
-    /// As [`Self::ends`], where only some rows were read, all ends among them; `times` are those of these rows.
+    /// Like [`Self::ends`], if only some rows were read, which must include all ends; `times` are the times of these
+    /// rows.
     #[must_use]
     pub fn ends_among(&self, read: &RowRanges, times: &ArrayRef, ends: Ends) -> Option<UInt32Array> {
         let rows: Vec<u32> = read.rows().map(|row| row as u32).collect();
@@ -115,7 +118,7 @@ impl Runs {
         Some(found.values().iter().map(|at| rows[*at as usize]).collect::<Vec<_>>().into())
     }
 
-    /// The pieces with the least and the greatest time of each run. `None`: they do not fit the runs.
+    /// Rows of the pieces with the least and the greatest time of each run. `None`: the pieces do not fit the runs.
     #[must_use]
     pub fn end_pieces(&self, pieces: &Pieces, times: &PieceColumn, ends: Ends) -> Option<RowRanges> {
         let (firsts, lasts) = (integers(&times.mins)?, integers(&times.maxs)?);
@@ -134,7 +137,7 @@ impl Runs {
     }
 }
 
-/// Times as numbers of the same order; `None` for other types, and where one is NULL.
+/// Times as integers in the same order; `None` for other types, and when a time is NULL.
 pub fn integers(times: &ArrayRef) -> Option<ArrayRef> {
     if times.null_count() > 0 {
         return None;

@@ -1,6 +1,6 @@
-//! How the rows of a row group lie to an order that is asked for. Rows of one series lie together, sorted by time: a strip
-//! in that order, or in the reverse one. Strips follow one another by their keys, so that a reader takes them one after
-//! another, and of the one at hand no more than it wants.
+//! How a row group is sorted relative to a requested order. The rows of one series lie together, sorted by time: a
+//! strip in the requested order, or in its reverse. Strips are taken in the order of their keys. So a reader takes one
+//! after another, and no more of the current strip than it wants.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -25,14 +25,14 @@ use crate::order::{KeyRows, Keys};
 use crate::scan::{SortColumn, Value};
 use crate::statistics::{Known, PieceStatistics};
 
-/// An order that is asked for.
+/// A requested order.
 pub struct SortedBy {
     pub columns: Vec<SortColumn>,
-    /// Over the batches that are read.
+    /// Sort keys of the batches that are read.
     pub keys: Keys,
 }
 
-/// How the rows of a strip lie to the order that is asked for.
+/// Order of a strip's rows, relative to the requested one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lie {
     Sorted,
@@ -43,33 +43,33 @@ pub enum Lie {
 /// The strips of a row group that were not taken yet.
 pub struct Strips {
     runs: Rc<Runs>,
-    /// Outside of them nothing is wanted.
+    /// Rows that may be wanted; `None`: all.
     within: Option<RowRanges>,
-    /// Runs of the directory in the order asked for.
+    /// Runs of the directory in the requested order.
     order: Vec<u32>,
-    /// By run: what keys of its rows are not below. Equal for runs of one strip.
+    /// Lower bound of each run's sort keys; equal for the runs of one strip.
     bounds: KeyRows,
-    /// Place in `order` of the strip that comes next.
+    /// Position of the next strip in `order`.
     next: usize,
-    /// What is left of the strip that was begun.
+    /// Remaining rows of a strip that was taken in part.
     begun: Option<Range<usize>>,
     lie: Lie,
-    /// Whether rows of one strip differ in the order.
+    /// Whether the order ends with the time, so that rows of one strip have different keys.
     is_by_time: bool,
 }
 
-/// Rows to be read together.
+/// Rows to read together.
 pub struct Load {
     pub rows: RowRanges,
     pub lie: Lie,
-    /// Whether the strips in it follow one another backwards in the file.
+    /// Whether the strips are in reverse order in the file.
     pub is_backwards: bool,
-    /// How many rows each of its strips has, in the order of the file.
+    /// Number of rows of each strip, in the order of the file.
     pub strip_rows: Vec<usize>,
 }
 
 impl<F: DiskFile> RowGroupScan<'_, F> {
-    /// What no key of the row group is below, by its zone maps; empty where they say nothing.
+    /// Lower bound of the row group's sort keys, from its zone maps; empty where they prove nothing.
     pub fn least_key(&self, wanted: &SortedBy) -> Result<Box<[u8]>, EngineError> {
         let statistics = self.reader.statistics(self.row_group);
         let mut ends = Vec::new();
@@ -88,15 +88,15 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(wanted.keys.beginnings(&ends).map_err(flaw)?.bytes(0).into())
     }
 
-    /// The rows of a load that are seen and may lie within the bounds.
+    /// The visible rows of a load that may lie within the bounds.
     pub async fn rows_of(&self, load: &Load, strips: &Strips, columns: &[Column]) -> Result<Found, EngineError> {
-        // Without a directory of series in the file it has none of their columns either.
+        // If the table has dropped a column of the directory, `strips.runs` has no keys.
         let known = self.segment_by().is_some().then_some(&strips.runs);
         self.rows_among(load.rows.clone(), columns, &[], known).await
     }
 
-    /// The strips of the series within the bounds. `None`: rows do not lie in strips of this order. `times`: whether the
-    /// times of a series descend; `None` when they are not sorted.
+    /// The strips of the series within the bounds. `None`: the rows do not form strips of this order. `times`: whether
+    /// times descend within a series; `None` when they are not sorted.
     pub async fn strips(
         &self,
         wanted: &SortedBy,
@@ -107,7 +107,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         let Some((places, time)) = self.places(wanted, &segment_by) else { return Ok(None) };
         let runs = match self.segment_by() {
             Some(_) => self.runs(&mut Loaded::default()).await?,
-            // Series cannot be told apart any more.
+            // The table has dropped a column of the directory, so series cannot be told apart any more.
             None => Rc::new(Runs::of(&[], self.row_count()).map_err(flaw)?),
         };
         let left = self.series_left(&runs, predicates);
@@ -130,7 +130,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Ok(Some(Strips { runs, within, order, bounds, next: 0, begun: None, lie, is_by_time: time.is_some() }))
     }
 
-    /// Where the order's columns are among the segment-by columns, and how it ends with time.
+    /// Positions of the order's columns among the segment-by columns, and its last column if that is the time.
     fn places<'b>(&self, wanted: &'b SortedBy, segment_by: &[&Column]) -> Option<(Vec<usize>, Option<&'b SortColumn>)> {
         let id = |by: &SortColumn| self.schema.columns.get(by.column).map(|column| column.id);
         let (last, before) = wanted.columns.split_last()?;
@@ -140,7 +140,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         Some((series.iter().map(place).collect::<Option<_>>()?, time))
     }
 
-    /// Series that neither a predicate nor a bound leaves out.
+    /// Series that no predicate and no bound excludes.
     fn series_left(&self, runs: &Runs, predicates: &[SeriesPredicate]) -> BooleanBuffer {
         let mut left = BooleanBuffer::new_set(runs.len());
         if self.segment_by().is_none() {
@@ -159,7 +159,7 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
         left
     }
 
-    /// The time that rows of the row group begin with in the order. `None`: some have none.
+    /// First time of the row group in the requested order. `None`: it is unknown, or some rows have no time.
     fn time_end(&self, by: &SortColumn) -> Option<ArrayRef> {
         let column = self.schema.columns.get(by.column)?;
         let known = self.reader.statistics(self.row_group).column(column).filter(|known| known.nulls == 0)?;
@@ -171,7 +171,8 @@ impl<F: DiskFile> RowGroupScan<'_, F> {
 }
 
 impl Strips {
-    /// What no key of the rows left is below; `None` when there are none. Rows of a strip that was begun may lie higher.
+    /// Lower bound of the remaining rows' keys; `None` when no row remains. The real keys may be higher in a strip that
+    /// was taken in part.
     #[must_use]
     pub fn bound(&self) -> Option<&[u8]> {
         let at = if self.begun.is_some() { self.next - 1 } else { self.next };
@@ -188,7 +189,7 @@ impl Strips {
         self.order.len() * 4 + self.bounds.memory_bytes()
     }
 
-    /// The next rows: about as many as wanted, where rows need not be sorted yet.
+    /// The next rows to read: at most about `rows_wanted`, unless a whole strip must be sorted first.
     pub fn take(&mut self, rows_wanted: usize) -> Option<Load> {
         if let Some(begun) = self.begun.take() {
             return Some(self.part_of(begun, rows_wanted));
@@ -218,7 +219,7 @@ impl Strips {
         self.within.as_ref().map_or(rows.clone(), |within| within.hull_within(rows))
     }
 
-    /// Places in `order` of the next strip, which is taken.
+    /// Positions in `order` of the next strip's runs. The strip counts as taken.
     fn next_strip(&mut self) -> Option<Range<usize>> {
         let start = self.next;
         let first = *self.order.get(start)? as usize;
@@ -227,7 +228,7 @@ impl Strips {
         Some(start..self.next)
     }
 
-    /// Series that the order does not tell apart.
+    /// All rows of a strip with several series that the order does not tell apart.
     fn mixed(&self, strip: Range<usize>) -> Load {
         let mut runs = self.order[strip].to_vec();
         runs.sort_unstable();
@@ -236,7 +237,7 @@ impl Strips {
         Load { strip_rows: vec![rows.count()], rows, lie, is_backwards: false }
     }
 
-    /// The rows of a strip that come first, up to as many as wanted.
+    /// The first rows of a strip, at most `rows_wanted`.
     fn part_of(&mut self, rows: Range<usize>, rows_wanted: usize) -> Load {
         let count = rows.len().min(rows_wanted.max(1));
         let (taken, left) = match self.lie {
@@ -247,7 +248,8 @@ impl Strips {
         Load { rows: [taken].into_iter().collect(), lie: self.lie, is_backwards: false, strip_rows: vec![count] }
     }
 
-    /// A whole strip, and those that follow as long as not too much is read and it can be read at once.
+    /// A whole strip, with the strips after it that still fit into `rows_wanted` and follow in one direction of the
+    /// file.
     fn with_following(&mut self, first: Range<usize>, rows_wanted: usize) -> Load {
         let (mut ranges, mut count) = (vec![first], 0);
         let mut is_backwards = None;
@@ -274,7 +276,7 @@ impl Strips {
     }
 }
 
-/// Whether times never go back, or never go forth when they are to descend.
+/// Whether times never decrease, or never increase if `is_descending`.
 #[must_use]
 pub fn times_sorted(times: &ArrayRef, is_descending: bool) -> bool {
     let Some(times) = integers(times) else { return false };
@@ -283,7 +285,7 @@ pub fn times_sorted(times: &ArrayRef, is_descending: bool) -> bool {
     pairs.all(|pair| if is_descending { pair[0] >= pair[1] } else { pair[0] <= pair[1] })
 }
 
-/// A value as a column of one row; `None` for types that have none here.
+/// A value as an array of one row; `None` for types without such values.
 fn array_of(value: &Value, column: &Column) -> Option<ArrayRef> {
     let array: ArrayRef = match (value, column.sql_type.arrow()) {
         (Value::Int(value), DataType::Int64 | DataType::Timestamp(..) | DataType::Time64(_)) => {
@@ -302,7 +304,7 @@ fn array_of(value: &Value, column: &Column) -> Option<ArrayRef> {
     cast(&array, &column.sql_type.arrow()).ok()
 }
 
-/// The one row of a column so many times.
+/// An array that repeats the only row of `array`.
 fn repeated(array: &ArrayRef, count: usize) -> Result<ArrayRef, EngineError> {
     take(array, &UInt32Array::from(vec![0; count]), None).map_err(flaw)
 }

@@ -1,4 +1,4 @@
-//! Which values of a column lie within a bound. Rows may only be left out that surely lie outside.
+//! Tells which values of a column lie within a bound. Only rows that surely lie outside may be dropped.
 
 use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::buffer::BooleanBuffer;
@@ -13,11 +13,12 @@ use crate::scan::{Bound, Value};
 /// Rows of a column that may lie within a bound.
 pub struct Within {
     pub rows: BooleanBuffer,
-    /// Whether those rows surely do.
+    /// Whether these rows surely lie within it.
     pub is_exact: bool,
 }
 
-/// Compares a whole column. NULL lies in no range; where the two cannot be compared every row may.
+/// Compares a whole column. NULL lies in no range. If the column cannot be compared with the bound, every row may lie
+/// within.
 #[must_use]
 pub fn within(array: &ArrayRef, sql_type: &SqlType, bound: &Bound) -> Within {
     let Some((rows, is_exact)) = compare(array, sql_type, bound) else {
@@ -38,10 +39,10 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &Bound) -> Option<(Boole
         SqlType::Date => (integers::<Date32Type>(array, bound)?, true),
         SqlType::Time => (integers::<Time64MicrosecondType>(array, bound)?, true),
         SqlType::Timestamp | SqlType::Timestamptz => (integers::<TimestampMicrosecondType>(array, bound)?, true),
-        // Ends of float bounds are loose where zeros and NaN are concerned.
+        // Float bounds are loose around zeros and NaN.
         SqlType::Float4 => (floats::<Float32Type>(array, bound)?, false),
         SqlType::Float8 => (floats::<Float64Type>(array, bound)?, false),
-        SqlType::Numeric(_) => {
+        SqlType::Numeric(Some(_)) => {
             let (low, high) = ends(bound, |value| if let Value::Decimal(value) = value { Some(*value) } else { None })?;
             let (low, high) = (low.unwrap_or(i128::MIN), high.unwrap_or(i128::MAX));
             let values = array.as_primitive_opt::<Decimal128Type>()?.values();
@@ -55,16 +56,20 @@ fn compare(array: &ArrayRef, sql_type: &SqlType, bound: &Bound) -> Option<(Boole
             let binary = array.as_binary_opt::<i32>()?;
             (bytes(binary.len(), |row| binary.value(row), bound)?, true)
         }
+        SqlType::Numeric(None) => {
+            let binary = array.as_binary_opt::<i64>()?;
+            (bytes(binary.len(), |row| binary.value(row), bound)?, true)
+        }
         SqlType::Uuid => {
             let binary = array.as_fixed_size_binary_opt()?;
             (bytes(binary.len(), |row| binary.value(row), bound)?, true)
         }
-        // Padded texts, jsonb and intervals have orders of their own.
+        // Padded texts, jsonb and intervals are sorted in an order of their own.
         SqlType::Bool | SqlType::Char(_) | SqlType::Jsonb | SqlType::Interval | SqlType::Array(_) => return None,
     })
 }
 
-/// Both ends as `of` reads them; `None` when one of them is of another type.
+/// Both ends, read by `of`; `None` when one of them has another type.
 fn ends<'a, T>(bound: &'a Bound, of: impl Fn(&'a Value) -> Option<T>) -> Option<(Option<T>, Option<T>)> {
     let read = |end: &'a Option<Value>| match end {
         None => Some(None),

@@ -1,5 +1,5 @@
-//! Rows in the order of a segment: by series, then time, then arrival. Series get numbers by hashing, so that only the
-//! distinct ones are compared as bytes; within a series rows mostly arrive in order of time already.
+//! Sorts rows into the order of a segment: by series, then time, then arrival. Series are numbered by hashing, so that
+//! only distinct series are compared as bytes. Within a series rows mostly arrive in time order and need no sort.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -16,9 +16,9 @@ use super::Commits;
 use crate::pace::breathe;
 use crate::scan::SortKey;
 
-/// Rows worked on between two pauses.
+/// Rows processed between two calls of [`breathe`].
 const STEP_ROWS: usize = 4096;
-/// Rows of a batch that is handed out.
+/// Rows of one sorted batch.
 pub const SORTED_BATCH_ROWS: usize = 8192;
 
 /// Rows to be sorted: batches in order of arrival.
@@ -29,15 +29,15 @@ pub struct Unsorted {
     pub commits: Vec<Commits>,
 }
 
-/// Rows in order, to be gathered batch by batch.
+/// Sorted rows, gathered batch by batch.
 pub struct Sorted {
     rows: Unsorted,
-    /// Number of the batch and row within it.
+    /// Number of the batch and row within it, for each row in order.
     order: Vec<(u32, u32)>,
     at: usize,
 }
 
-/// Finds the order. Takes about 100 ns a row.
+/// Sorts the rows. Takes about 100 ns a row.
 pub async fn sorted(rows: Unsorted, schema: &TableSchema, sort: &SortKey) -> Result<Sorted, ArrowError> {
     let position = |id: &_| {
         let missing = || ArrowError::SchemaError(format!("sort column {id} is not in the table"));
@@ -56,7 +56,7 @@ impl Sorted {
         self.order.len()
     }
 
-    /// The next rows with their commit timestamps, if they have some.
+    /// The next batch of rows, with their commit timestamps unless they are staged.
     pub async fn next(&mut self) -> Option<Result<(RecordBatch, Option<Vec<u64>>), ArrowError>> {
         let end = self.order.len().min(self.at + SORTED_BATCH_ROWS);
         if self.at == end {
@@ -69,7 +69,7 @@ impl Sorted {
 
     async fn gather(&self, range: std::ops::Range<usize>) -> Result<(RecordBatch, Option<Vec<u64>>), ArrowError> {
         let order = &self.order[range];
-        // Few batches take part at a time when rows arrive in order of series.
+        // Only batches that contribute rows are used: few, when rows arrive in order of series.
         let mut used: Vec<u32> = order.iter().map(|(batch, _)| *batch).collect();
         used.sort_unstable();
         used.dedup();
@@ -95,7 +95,7 @@ impl Sorted {
 struct Series {
     /// Empty when all rows are one series.
     of_row: Vec<u32>,
-    /// Place of each series in the order.
+    /// Position of each series in the sort order, by the number of the series.
     ranks: Vec<u32>,
 }
 
@@ -123,10 +123,10 @@ async fn series_of(rows: &Unsorted, segment_by: &[usize]) -> Result<Series, Arro
 /// Numbers for byte strings, in order of appearance.
 #[derive(Default)]
 struct SeriesNumbers {
-    /// Hash to the latest number with it.
+    /// Latest number of a key with this hash.
     by_hash: HashMap<u64, u32, BuildHasherDefault<Unhashed>>,
     keys: Vec<Box<[u8]>>,
-    /// An earlier number with the same hash.
+    /// Earlier number of a key with the same hash.
     previous: Vec<Option<u32>>,
 }
 
@@ -157,7 +157,7 @@ impl SeriesNumbers {
     }
 }
 
-/// Takes hashes as they are.
+/// Hasher for keys that are hashes already.
 #[derive(Default)]
 struct Unhashed(u64);
 
@@ -175,7 +175,7 @@ impl Hasher for Unhashed {
     }
 }
 
-/// One row while it is being put in order.
+/// One row while it is sorted.
 #[derive(Clone, Copy)]
 struct Keyed {
     time: i64,
@@ -227,7 +227,7 @@ async fn order_of(rows: &Unsorted, time: Option<usize>, series: &Series) -> Resu
     Ok(keyed.into_iter().map(|row| (row.batch, row.row)).collect())
 }
 
-/// A time column as numbers; NULL comes first.
+/// A time column as numbers; NULL is the least.
 enum Times<'a> {
     Native(&'a [i64], Option<&'a arrow::buffer::NullBuffer>),
     Widened(Vec<i64>),

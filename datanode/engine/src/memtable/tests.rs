@@ -27,6 +27,10 @@ fn schema() -> TableSchema {
     TableSchema { version: SchemaVersion(1), columns }
 }
 
+fn none(schema: &TableSchema) -> Deletions<'_> {
+    Deletions { seen: Vec::new(), schema, time: None }
+}
+
 fn key() -> SortKey {
     SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) }
 }
@@ -90,7 +94,7 @@ fn many_rows_are_sorted_as_a_plain_sort_would() {
 }
 
 fn seen(memtable: &Memtable, view: &View) -> Vec<i64> {
-    let batches = memtable.contents().visible(view, &[2], |_| Outcome::Undecided).unwrap();
+    let batches = memtable.contents().visible(view, &[2], &none(&schema()), |_| Outcome::Undecided).unwrap();
     batches.iter().flat_map(|batch| values(batch, 0)).collect()
 }
 
@@ -121,7 +125,7 @@ fn a_stage_is_seen_by_later_commands_of_its_transaction_and_by_who_knows_its_out
     let resolved = |snapshot| View { resolved: BTreeMap::from([(id(1), Ts(30))]), ..at(snapshot) };
     assert_eq!(seen(&memtable, &resolved(29)), NOTHING);
     assert_eq!(seen(&memtable, &resolved(30)), [1, 2]);
-    memtable.commit(id(1), Ts(30));
+    memtable.commit(id(1), Ts(30), &none(&schema())).unwrap();
     assert_eq!(seen(&memtable, &at(29)), NOTHING);
     assert_eq!(seen(&memtable, &at(30)), [1, 2]);
     assert_eq!((memtable.staged_bytes(), memtable.bytes(), memtable.rows()), (0, 200, 2));
@@ -147,7 +151,7 @@ fn small_batches_are_put_together_and_keep_their_timestamps() {
     assert!(memtable.contents().stages[&id(1)].len() < 100);
     assert!(memtable.bytes() < 1_000_000, "{}", memtable.bytes());
     assert_eq!(seen(&memtable, &at(499)), (0..500).collect::<Vec<_>>());
-    memtable.commit(id(1), Ts(5000));
+    memtable.commit(id(1), Ts(5000), &none(&schema())).unwrap();
     assert_eq!(seen(&memtable, &at(9999)).len(), 2000);
     assert_eq!(memtable.staged_bytes(), 0);
 }
@@ -165,7 +169,7 @@ fn what_could_not_be_flushed_comes_back_with_what_was_decided_meanwhile() {
     memtable.stage(id(3), CommandId(1), batch(&[(1, None, 6)]), 100).unwrap();
     frozen.settle(id(1), Outcome::Committed(Ts(11)));
     frozen.settle(id(2), Outcome::Aborted);
-    memtable.restore(frozen);
+    memtable.restore(frozen, &none(&schema())).unwrap();
     assert_eq!(seen(&memtable, &at(11)), [1, 2]);
     assert_eq!(seen(&memtable, &at(12)), [1, 2, 5]);
     assert_eq!(seen(&memtable, &View { own: Some((id(3), CommandId(2))), ..at(0) }), [4, 6]);

@@ -1,5 +1,5 @@
-//! The event loop below a shard: glommio's, or a simulated one whose order of tasks, time and pauses come from a seed.
-//! Everything that a shard asks of its loop goes through here, so that the whole shard runs under a seed as it is.
+//! The event loop below a shard: glommio's, or a simulated one in which a seed decides the order of tasks, the time and
+//! the pauses. A shard uses its event loop only through this module, so that it runs under a seed unchanged.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -18,7 +18,7 @@ thread_local! {
     static SIMULATION: RefCell<Option<Rc<Simulation>>> = const { RefCell::new(None) };
 }
 
-/// Tasks that share processor time by their shares.
+/// A queue of tasks. Queues divide processor time by their shares.
 #[derive(Clone, Copy)]
 pub enum Queue {
     Glommio(TaskQueueHandle),
@@ -35,7 +35,7 @@ impl Queue {
         }
     }
 
-    /// Begins a task in this queue.
+    /// Starts a task in this queue.
     pub fn spawn<T: 'static>(self, future: impl Future<Output = T> + 'static) -> Task<T> {
         match (self, simulation()) {
             (Self::Glommio(queue), _) => {
@@ -48,7 +48,7 @@ impl Queue {
     }
 }
 
-/// A task that was begun; resolves to its result, ends where it stands when dropped.
+/// A started task. It resolves to its result, and is cancelled where it stands when dropped.
 pub struct Task<T>(Kind<T>);
 
 enum Kind<T> {
@@ -57,7 +57,7 @@ enum Kind<T> {
 }
 
 impl<T: 'static> Task<T> {
-    /// Lets it run to its end by itself.
+    /// Lets the task run to its end without its handle.
     pub fn detach(self) {
         match self.0 {
             Kind::Glommio(task) => drop(task.detach()),
@@ -77,7 +77,7 @@ impl<T> Future for Task<T> {
     }
 }
 
-/// Waits for so long.
+/// Waits for this time, which is simulated within a simulation.
 pub async fn sleep(wait: Duration) {
     match simulation() {
         Some(simulation) => {
@@ -88,7 +88,7 @@ pub async fn sleep(wait: Duration) {
     }
 }
 
-/// The clock, which a simulation moves itself.
+/// The current time, which a simulation advances itself.
 #[must_use]
 pub fn now() -> Instant {
     simulation().map_or_else(Instant::now, |simulation| simulation.start + simulation.now.get())
@@ -100,10 +100,10 @@ pub fn is_simulated() -> bool {
     simulation().is_some()
 }
 
-/// A moment at which a simulation may let others run: nothing on a real event loop.
+/// A point at which a simulation may let other tasks run. Does nothing on a real event loop.
 pub async fn pause() {
     let Some(simulation) = simulation() else { return };
-    // Mostly the same task goes on: long stretches without a change are as telling as many changes.
+    // Mostly the same task continues: long stretches without a switch find as many bugs as many switches.
     let rounds = match simulation.random() % 8 {
         0..=4 => 0,
         5 | 6 => 1,
@@ -118,8 +118,8 @@ fn simulation() -> Option<Rc<Simulation>> {
     SIMULATION.with_borrow(Clone::clone)
 }
 
-/// Runs a future and all tasks that it begins in an order that the seed decides; same seed, same run. Time passes only
-/// when every task waits.
+/// Runs a future and all tasks that it starts, in an order that the seed decides: the same seed gives the same run.
+/// Time passes only when every task waits.
 ///
 /// # Panics
 /// When all tasks wait for one another.
@@ -159,7 +159,7 @@ struct Simulation {
     seed: Cell<u64>,
     start: Instant,
     now: Cell<Duration>,
-    /// `None` while it is polled.
+    /// Tasks by number; `None` while a task is polled.
     tasks: RefCell<BTreeMap<u64, Option<LocalBoxFuture<'static, ()>>>>,
     task_next: Cell<u64>,
     ready: Arc<Mutex<Vec<u64>>>,
@@ -218,11 +218,11 @@ impl Simulation {
                 }
             }
         };
-        // Outside the borrow: what it owns may cancel tasks.
+        // Dropped outside of the borrow, because the future may own tasks, which are cancelled with it.
         drop(ended);
     }
 
-    /// Goes on to the next timer; false when there is none.
+    /// Advances the time to the next timer; false when there is none.
     fn pass_time(&self) -> bool {
         let next = self.timers.borrow_mut().pop_first();
         let Some(((at, _), waker)) = next else { return false };
@@ -232,7 +232,7 @@ impl Simulation {
     }
 }
 
-/// Sets the thread's simulation for as long as it lives; then all tasks that are left end where they stand.
+/// Sets the thread's simulation while it exists. When dropped, it cancels all remaining tasks where they stand.
 struct Scope(Rc<Simulation>);
 
 impl Scope {
@@ -273,7 +273,7 @@ fn lock(ready: &Mutex<Vec<u64>>) -> std::sync::MutexGuard<'_, Vec<u64>> {
     ready.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What a task leaves for whoever waits for it.
+/// Result of a task, and the waker of whoever waits for it.
 struct Slot<T> {
     result: Cell<Option<T>>,
     waiting: Cell<Option<Waker>>,
@@ -301,7 +301,7 @@ impl<T> SimulatedTask<T> {
 impl<T> Drop for SimulatedTask<T> {
     fn drop(&mut self) {
         if !self.is_detached {
-            // One that is being polled is dropped after that.
+            // A task that is being polled is dropped when its poll ends.
             let removed = self.simulation.tasks.borrow_mut().remove(&self.task);
             drop(removed);
         }
@@ -327,7 +327,7 @@ impl Future for Timer {
     }
 }
 
-/// Pending once.
+/// A future that is pending once.
 struct Turn(bool);
 
 impl Future for Turn {

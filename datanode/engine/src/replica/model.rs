@@ -16,11 +16,11 @@ const STEPS: usize = 400;
 struct Model {
     /// Acknowledged answers, by request.
     written: BTreeMap<(TransactionId, u32), WriteAnswer>,
-    /// Outcomes that someone was told.
+    /// Outcomes that a caller was told.
     told: BTreeMap<TransactionId, Option<Ts>>,
-    /// Outcomes of foreign transactions: what their holder says.
+    /// Outcomes of foreign transactions, as their holder decided.
     foreign: BTreeMap<TransactionId, Option<Ts>>,
-    /// Greatest snapshot that was read here, since ever.
+    /// Greatest snapshot that was ever read here.
     read: Ts,
     /// Rows by (transaction, piece): staged or committed.
     rows: BTreeMap<(TransactionId, u32), Option<Ts>>,
@@ -31,7 +31,7 @@ struct World {
     replica: Replica,
     epoch: Epoch,
     model: Model,
-    /// All synced records, and a manifest's state as of some position of them.
+    /// All synced records. `manifest` is the state at some position of them.
     log: Vec<LogRecord>,
     manifest: ReplicaState,
     unsynced: Vec<LogRecord>,
@@ -75,7 +75,7 @@ impl World {
         TransactionId { producer: ProducerId(1), sequence }
     }
 
-    /// Every third transaction is of each kind: one phase, decided here, decided elsewhere.
+    /// A third of the transactions is of each kind: one phase, decided here, decided elsewhere.
     fn mode(transaction: TransactionId) -> WriteMode {
         match transaction.sequence.0 % 3 {
             0 => WriteMode::OnePhase,
@@ -84,8 +84,8 @@ impl World {
         }
     }
 
-    fn low_water(&self) -> Sequence {
-        Sequence(self.next_sequence.saturating_sub(20))
+    fn settled(&self) -> Settled {
+        Settled { below: Sequence(self.next_sequence.saturating_sub(20)), open: Vec::new() }
     }
 
     fn write(&mut self) {
@@ -95,13 +95,14 @@ impl World {
         let request = WriteRequest {
             epoch: self.epoch,
             transaction,
-            low_water: self.low_water(),
+            settled: self.settled(),
             piece,
             command: CommandId(0),
             snapshot: self.timestamp(),
             schema_version: SchemaVersion(1),
             mode,
             row_count: 1,
+            deleted: None,
         };
         let read = self.model.read;
         match self.replica.write(&request) {
@@ -200,7 +201,7 @@ impl World {
         }
     }
 
-    /// A restart from the manifest and the log; some of what was not synced got into the log all the same.
+    /// Restarts from the manifest and the log. Some unsynced records may have reached the log.
     fn crash(&mut self) {
         let survivors = self.rng.random_range(0..=self.unsynced.len());
         let mut reached: Vec<_> = self.unsynced.drain(..).take(survivors).collect();
@@ -221,7 +222,7 @@ impl World {
         for record in &self.log {
             whole.replay(record).unwrap();
         }
-        // A manifest may hold an epoch that no replicated record has yet.
+        // A manifest may have an epoch that no replicated record has yet.
         let without_epoch = |replica: &Replica| ReplicaState { epoch: Epoch(0), ..replica.state().clone() };
         let folded = without_epoch(&replica);
         assert_eq!(without_epoch(&whole), folded, "a manifest and the rest of the log are the whole log");

@@ -1,4 +1,4 @@
-//! What the core promises, case by case.
+//! Promises of the replica's core, case by case.
 
 use super::*;
 
@@ -21,14 +21,19 @@ fn write(sequence: u64, piece: u32, mode: WriteMode) -> WriteRequest {
     WriteRequest {
         epoch: EPOCH,
         transaction: id(sequence),
-        low_water: Sequence(0),
+        settled: Settled::default(),
         piece,
         command: CommandId(0),
         snapshot: Ts(5),
         schema_version: SchemaVersion(1),
         mode,
         row_count: 4,
+        deleted: None,
     }
+}
+
+fn below(sequence: u64) -> Settled {
+    Settled { below: Sequence(sequence), open: Vec::new() }
 }
 
 fn stage(sequence: u64, piece: u32, holder: ChunkId) -> WriteRequest {
@@ -144,7 +149,7 @@ fn an_old_schema_version_is_refused_but_a_duplicate_of_before_is_answered() {
 fn below_the_low_water_mark_the_outcome_is_unknown() {
     let mut replica = replica();
     appended(replica.write(&write(1, 0, WriteMode::OnePhase)));
-    appended(replica.write(&WriteRequest { low_water: Sequence(5), ..write(5, 0, WriteMode::OnePhase) }));
+    appended(replica.write(&WriteRequest { settled: below(5), ..write(5, 0, WriteMode::OnePhase) }));
     sync(&mut replica);
     assert!(matches!(replica.write(&write(1, 0, WriteMode::OnePhase)), Err(Refusal::OutcomeUnknown(_))));
     assert!(matches!(replica.outcome(&question(1, 0)), Err(Refusal::OutcomeUnknown(_))));
@@ -155,7 +160,7 @@ fn below_the_low_water_mark_the_outcome_is_unknown() {
 fn an_undecided_stage_outlives_the_low_water_mark() {
     let mut replica = replica();
     appended(replica.write(&stage(1, 0, OTHER)));
-    appended(replica.write(&WriteRequest { low_water: Sequence(5), ..write(5, 0, WriteMode::OnePhase) }));
+    appended(replica.write(&WriteRequest { settled: below(5), ..write(5, 0, WriteMode::OnePhase) }));
     sync(&mut replica);
     assert_eq!(replica.foreign_stages(), vec![(id(1), OTHER)]);
     appended(replica.resolve(&resolve(1, Some(40))));

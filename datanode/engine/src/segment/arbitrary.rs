@@ -1,5 +1,5 @@
-//! Bytes from anywhere as a page, a footer, pieces, a file or the values of a column: what fuzzing and the replay of its
-//! corpora call.
+//! Entry points for arbitrary bytes as a page, a footer, pieces, a file or the values of a column. Fuzz targets and the
+//! replay of their corpora call them.
 
 mod file;
 mod values;
@@ -20,15 +20,17 @@ use super::{SEGMENT_VERSION, SEGMENT_VERSION_MIN};
 
 pub use file::segment_arbitrary;
 
-/// Rows that a page may claim here. A reader takes the number from a footer that its checksum vouches for.
+/// Most rows that a page may claim here. A reader takes the number from a footer with a valid checksum.
 const ROWS_MAX: u16 = 4096;
-/// Larger columns are not held beside a part of them: what decoding takes is measured here, too.
+/// Larger columns are not kept for a comparison with a part of them, since the memory of decoding is measured here,
+/// too.
 const COMPARED_BYTES_MAX: usize = 1 << 20;
-/// Of the buckets of pieces: an hour.
+/// Width of the pieces' buckets: an hour.
 const PIECES_WIDTH_US: i64 = 3_600_000_000;
 
-/// Decodes the bytes: byte 0 says as what (a type of [`types`], or a footer above), bytes 1 and 2 how many rows, the
-/// rest is the page. Nothing may come of it but a value or an error, and of a part of the rows what the whole has there.
+/// Decodes the bytes. Byte 0 selects a type of [`types`], or a footer if it is greater. Bytes 1 and 2 are the number of
+/// rows, and the rest is the page. The result must be a value or an error, and some of the rows must have the same
+/// values as in the whole page.
 #[doc(hidden)]
 pub fn decode_arbitrary(bytes: &[u8]) {
     let Some(([kind, rows @ ..], rest)) = bytes.split_first_chunk::<3>() else { return };
@@ -59,15 +61,15 @@ fn decode_page(page: &[u8], sql_type: &SqlType, rows: usize) {
     decode_apart(page, sql_type, &selection, Some(&slices));
 }
 
-/// The array, if it is small enough to be kept, after a look at every value.
+/// Validates every value; returns the array if it is small enough to be kept.
 fn sound(array: ArrayRef, rows: usize) -> Option<ArrayRef> {
     assert_eq!(array.len(), rows, "a page has its rows");
     array.to_data().validate_full().expect("what decodes is sound");
     Some(array).filter(|array| array.get_array_memory_size() <= COMPARED_BYTES_MAX)
 }
 
-/// Decodes the page in the other ways that a reader has, as a dictionary or as commit timestamps, and compares with the
-/// values that are expected.
+/// Decodes the page in the other ways that a reader has, as a dictionary or as commit timestamps, and compares the
+/// result with the expected values.
 fn decode_apart(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>, expected: Option<&ArrayRef>) {
     match sql_type {
         SqlType::Text | SqlType::Bytea => {
@@ -99,7 +101,7 @@ fn spelled(terms: &Terms) -> ArrayRef {
     take(&terms.entries, &codes, None).expect("codes lie within their dictionary")
 }
 
-/// Decodes the bytes as the footer of a file of 1 MiB, of each version.
+/// Decodes the bytes as the footer of a file of 1 MiB, once for each version.
 #[doc(hidden)]
 pub fn footer_arbitrary(bytes: &[u8]) {
     for version in SEGMENT_VERSION_MIN..=SEGMENT_VERSION {
@@ -107,8 +109,8 @@ pub fn footer_arbitrary(bytes: &[u8]) {
     }
 }
 
-/// Decodes the bytes as a bundle: byte 0 says as what (the statistics of a type of [`types`], or a directory above),
-/// bytes 1 and 2 how many pieces, bytes 3 and 4 how many rows.
+/// Decodes the bytes as a bundle. Byte 0 selects the statistics of a type of [`types`], or a directory if it is
+/// greater. Bytes 1 and 2 are the number of pieces, bytes 3 and 4 the number of rows.
 #[doc(hidden)]
 pub fn pieces_arbitrary(bytes: &[u8]) {
     let Some(([kind, numbers @ ..], rest)) = bytes.split_first_chunk::<5>() else { return };
@@ -175,9 +177,9 @@ fn check_round_trip(array: &ArrayRef, sql_type: &SqlType) {
     assert!(part.to_data() == back.to_data(), "{sql_type} as {:?}: {part:?} became {back:?}", facts.encoding);
 }
 
-/// One type for each way in which values are held.
+/// One type for each memory layout of values.
 #[doc(hidden)]
-pub fn types() -> [SqlType; 12] {
+pub fn types() -> [SqlType; 13] {
     [
         SqlType::Bool,
         SqlType::Int2,
@@ -191,10 +193,11 @@ pub fn types() -> [SqlType; 12] {
         SqlType::Interval,
         SqlType::Timestamptz,
         SqlType::Array(Box::new(SqlType::Int4)),
+        SqlType::Numeric(None),
     ]
 }
 
-/// Types whose values are held as those of [`types`] are, but take other ways to get there.
+/// Types with the same layouts as those of [`types`], but with code of their own to encode or decode them.
 fn more_types() -> [SqlType; 6] {
     let array = |of: SqlType| SqlType::Array(Box::new(of));
     [SqlType::Int4, SqlType::Date, SqlType::Jsonb, array(SqlType::Float8), array(SqlType::Text), array(SqlType::Bool)]

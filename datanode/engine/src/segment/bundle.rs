@@ -1,4 +1,5 @@
-//! Several small pages under one checksum: where the pieces of a row group lie, and what is known of one column in them.
+//! Several small pages under one checksum: the directory of a row group's pieces, or the statistics of one column in
+//! them.
 //!
 //! ```text
 //! offset  size  field, once per part
@@ -10,7 +11,7 @@
 
 use super::encoding::{Flaw, Input};
 
-/// Appends a part, which `write` appends.
+/// Appends a part, whose bytes `write` appends.
 pub fn write_part<E>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> Result<(), E>) -> Result<(), E> {
     let start = out.len();
     out.extend_from_slice(&[0; 4]);
@@ -20,7 +21,7 @@ pub fn write_part<E>(out: &mut Vec<u8>, write: impl FnOnce(&mut Vec<u8>) -> Resu
     Ok(())
 }
 
-/// The parts of a bundle without its checksum; `None` for those that are not there.
+/// The parts of a bundle without its checksum; `None` for missing parts.
 pub fn parts<const COUNT: usize>(bytes: &[u8]) -> Result<[Option<&[u8]>; COUNT], Flaw> {
     let mut input = Input::new(bytes);
     let mut parts = [None; COUNT];

@@ -1,10 +1,10 @@
-//! A page becomes a column again: an Arrow array of exactly the type that [`SqlType::arrow`] names.
+//! Decodes a page into an Arrow array of exactly the type that [`SqlType::arrow`] names.
 
 use std::sync::Arc;
 
 use arrow::array::{
-    ArrayRef, ArrowPrimitiveType, BinaryArray, BooleanArray, FixedSizeBinaryArray, ListArray, PrimitiveArray,
-    StringArray, UInt32Array, new_null_array,
+    ArrayRef, ArrowPrimitiveType, BinaryArray, BooleanArray, FixedSizeBinaryArray, LargeBinaryArray, ListArray,
+    PrimitiveArray, StringArray, UInt32Array, new_null_array,
 };
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::compute::take;
@@ -53,7 +53,7 @@ pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>) -
     Ok(array)
 }
 
-/// Decodes the wanted rows of a page of texts or bytes that is a dictionary.
+/// Decodes the wanted rows of a dictionary page of texts or bytes.
 pub fn decode_terms(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>) -> Result<Terms, Flaw> {
     let values_max = values_bytes_max(sql_type, selection.rows());
     let Parts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
@@ -82,7 +82,7 @@ pub fn decode_commits(page: &[u8], selection: &Selection<'_>) -> Result<Vec<u64>
     Ok(commits.into_iter().map(|commit| commit as u64).collect())
 }
 
-/// The elements are decoded as a whole.
+/// Decodes lists. All elements are decoded, whichever rows are wanted.
 fn lists(
     input: &mut Input<'_>,
     selection: &Selection<'_>,
@@ -102,25 +102,30 @@ fn lists(
     take(&array, &rows, None).map_err(|_| Flaw("the lists do not fit together"))
 }
 
-/// Most bytes of encoded values that a page of that type can have: for fixed width, packed blocks of 64 bits with every
-/// row an exception.
+/// Most bytes of encoded values that a page of this type can have. For fixed width the worst case is packed blocks of
+/// 64 bits in which every row is an exception.
 fn values_bytes_max(sql_type: &SqlType, rows: usize) -> usize {
     match sql_type {
         SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Jsonb | SqlType::Bytea => DECODED_BYTES_MAX,
-        SqlType::Array(_) => DECODED_BYTES_MAX,
+        SqlType::Array(_) | SqlType::Numeric(None) => DECODED_BYTES_MAX,
         _ => rows.saturating_mul(32).saturating_add(64 << 10),
     }
 }
 
-/// Texts, or bytes.
+/// Texts or binary values as an Arrow array.
 fn bytes_array(decoded: Decoded, sql_type: &SqlType, nulls: Option<NullBuffer>) -> Result<ArrayRef, Flaw> {
     let is_fitting = nulls.as_ref().is_none_or(|nulls| nulls.len() + 1 == decoded.offsets.len())
         && decoded.offsets.last().is_some_and(|end| *end as usize == decoded.bytes.len());
+    if *sql_type == SqlType::Numeric(None) {
+        let offsets: Vec<i64> = decoded.offsets.iter().map(|offset| i64::from(*offset)).collect();
+        let array = LargeBinaryArray::try_new(OffsetBuffer::new(offsets.into()), decoded.bytes.into(), nulls);
+        return Ok(Arc::new(array.map_err(|_| Flaw("the bytes do not make up values"))?));
+    }
     let (offsets, bytes) = (OffsetBuffer::new(decoded.offsets.into()), decoded.bytes.into());
     Ok(match sql_type {
         SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Jsonb if decoded.is_text && is_fitting => {
-            // SAFETY: offsets ascend (checked by `OffsetBuffer`) up to the last byte, each value between two is known to
-            // be UTF-8, and there are as many nulls as values.
+            // SAFETY: offsets ascend (checked by `OffsetBuffer`) up to the last byte, each value between two of them is
+            // known to be UTF-8, and there are as many nulls as values.
             Arc::new(unsafe { StringArray::new_unchecked(offsets, bytes, nulls) })
         }
         SqlType::Bytea => {
@@ -131,20 +136,20 @@ fn bytes_array(decoded: Decoded, sql_type: &SqlType, nulls: Option<NullBuffer>) 
     })
 }
 
-/// A column's distinct values, and which of them each wanted row has.
+/// Distinct values of a column, and which of them each wanted row has.
 pub struct Terms {
-    /// Of the column's type.
+    /// Distinct values, of the column's type.
     pub entries: ArrayRef,
     pub codes: Vec<u32>,
-    /// Of the rows; the code of one that is NULL says nothing.
+    /// NULLs among the wanted rows, whose codes mean nothing.
     pub nulls: Option<NullBuffer>,
 }
 
-/// A page on the way to an array.
+/// A page that is being decoded.
 struct Page<'a> {
     encoding: Encoding,
     selection: &'a Selection<'a>,
-    /// Of the wanted rows.
+    /// NULLs among the wanted rows.
     nulls: Option<NullBuffer>,
     input: Input<'a>,
 }
@@ -163,10 +168,15 @@ impl Page<'_> {
             }
             SqlType::Float4 => self.float_array::<Float32Type>(sql_type)?,
             SqlType::Float8 => self.float_array::<Float64Type>(sql_type)?,
-            SqlType::Numeric(_) => self.decimals(sql_type)?,
+            SqlType::Numeric(Some(_)) => self.decimals(sql_type)?,
             SqlType::Uuid => self.uuids()?,
             SqlType::Interval => self.intervals(sql_type)?,
-            SqlType::Bytea | SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) | SqlType::Jsonb => {
+            SqlType::Numeric(None)
+            | SqlType::Bytea
+            | SqlType::Text
+            | SqlType::Varchar(_)
+            | SqlType::Char(_)
+            | SqlType::Jsonb => {
                 let decoded = self.bytes()?;
                 bytes_array(decoded, sql_type, self.nulls.take())?
             }
@@ -234,7 +244,7 @@ impl Page<'_> {
         self.primitive::<Decimal128Type>(values, sql_type.arrow())
     }
 
-    /// 16 bytes a row.
+    /// Values of 16 bytes each.
     fn sixteen_bytes(&mut self) -> Result<Vec<u8>, Flaw> {
         check_decoded_bytes(self.selection.rows(), 16)?;
         match self.encoding {
@@ -281,7 +291,7 @@ impl Page<'_> {
         Ok(Arc::new(BooleanArray::new(bits, self.nulls.take())))
     }
 
-    /// Text and binary.
+    /// Texts and binary values.
     fn bytes(&mut self) -> Result<Decoded, Flaw> {
         let nulls = self.nulls.as_ref().filter(|nulls| nulls.null_count() > 0);
         match self.encoding {

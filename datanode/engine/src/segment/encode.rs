@@ -1,5 +1,6 @@
-//! A column of one row group becomes a page: the SQL type says which encodings are possible, their estimates which is
-//! taken. NULL rows hold the value before them (fixed width) or nothing (variable), so that they cost nearly no bytes.
+//! Encodes a column of one row group as a page. The SQL type determines the possible encodings, and their estimated
+//! sizes decide. A NULL row repeats the value before it (fixed width) or is empty (variable width), so that it takes
+//! nearly no bytes.
 
 use std::borrow::Cow;
 
@@ -21,15 +22,16 @@ use super::page::{Framer, Squeeze};
 use super::zone::Zone;
 use crate::error::EngineError;
 
-/// Decimals that take one byte in so many of their plain form are as small as floats get: nothing else is tried.
+/// Floats that take less than 1 / 2 of their plain form as scaled decimals are encoded so at once: nothing else gets
+/// smaller.
 const SCALED_PART: usize = 2;
-/// Floats that are no decimals must save one byte in so many, or they stay as they are.
+/// An encoding of floats must save 1 / 16 of the plain form, or the values stay plain.
 const SPLIT_SAVES_PART: usize = 16;
 
-/// An encoding that was taken, and what zstd may do on top of it.
+/// The chosen encoding, and how zstd may compress its bytes.
 type Taken = (Encoding, Squeeze);
 
-/// Encodes columns, one at a time. One per writer: its buffers are reused.
+/// Encodes columns, one at a time. Each writer has one encoder, whose buffers are reused.
 pub struct ColumnEncoder {
     framer: Framer,
     coders: Coders,
@@ -37,7 +39,7 @@ pub struct ColumnEncoder {
     values: Vec<u8>,
 }
 
-/// What the footer says about a page besides its place.
+/// Facts about a page that the footer needs, besides the page's position.
 #[derive(Clone, Debug)]
 pub struct PageFacts {
     pub encoding: Encoding,
@@ -80,7 +82,7 @@ impl ColumnEncoder {
         Ok(PageFacts { encoding: taken.0, null_count, zone })
     }
 
-    /// Appends the page of unsigned numbers that no SQL type holds: commit timestamps.
+    /// Appends a page of commit timestamps: unsigned numbers, which no SQL type has.
     pub fn encode_commits(&mut self, commits: &[u64], out: &mut Vec<u8>) -> Encoding {
         self.values.clear();
         let signed: Vec<i64> = commits.iter().map(|commit| *commit as i64).collect();
@@ -108,14 +110,21 @@ impl ColumnEncoder {
             }
             SqlType::Float4 => floats(array.as_primitive::<Float32Type>(), &mut coders.codes, out),
             SqlType::Float8 => floats(array.as_primitive::<Float64Type>(), &mut coders.codes, out),
-            SqlType::Numeric(_) => decimals(array.as_primitive::<Decimal128Type>(), coders, out),
+            SqlType::Numeric(Some(_)) => decimals(array.as_primitive::<Decimal128Type>(), coders, out),
+            SqlType::Numeric(None) => {
+                let array = array.as_binary::<i64>();
+                let start = array.value_offsets()[0];
+                // A row group has far fewer bytes than an `i32` can count.
+                let offsets: Vec<i32> = array.value_offsets().iter().map(|offset| (offset - start) as i32).collect();
+                strings(&offsets, &array.value_data()[start as usize..], array.nulls(), coders, out)
+            }
             SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_) => {
                 let array = array.as_string::<i32>();
                 strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out)
             }
             SqlType::Jsonb => {
                 let array = array.as_string::<i32>();
-                // jsonb has an order of its own, which is not that of the text.
+                // jsonb is not sorted like its text, so its zone is unknown.
                 (strings(array.value_offsets(), array.value_data(), array.nulls(), coders, out).0, Zone::Unknown)
             }
             SqlType::Bytea => {
@@ -135,7 +144,7 @@ impl ColumnEncoder {
         })
     }
 
-    /// Packed lengths, the number of elements, and the page of the elements.
+    /// Appends the packed lengths of the lists, then the page of all elements.
     fn lists(&mut self, array: &ListArray, element: &SqlType, out: &mut Vec<u8>) -> Result<Taken, EngineError> {
         let offsets = array.value_offsets();
         let lengths: Vec<i64> = offsets.windows(2).map(|pair| i64::from(pair[1]) - i64::from(pair[0])).collect();
@@ -147,7 +156,7 @@ impl ColumnEncoder {
     }
 }
 
-/// The values with every NULL row holding the valid value before it, the first ones the first valid value.
+/// Replaces every NULL by the valid value before it, and NULLs at the beginning by the first valid value.
 fn filled<'a, T: Copy>(values: &'a [T], nulls: Option<&NullBuffer>) -> Cow<'a, [T]> {
     let Some(nulls) = nulls.filter(|nulls| nulls.null_count() > 0) else { return Cow::Borrowed(values) };
     let Some(first) = nulls.valid_indices().next() else { return Cow::Borrowed(values) };
@@ -188,7 +197,7 @@ fn range(values: &[i64]) -> (i64, i64) {
     values.iter().fold((i64::MAX, i64::MIN), |(min, max), value| (min.min(*value), max.max(*value)))
 }
 
-/// `wide` are the `values`, as 64 bits.
+/// `wide` are the same values as 64 bits.
 fn pick_integers<T: Fixed>(values: &[T], wide: &[i64], codes: &mut Codes, out: &mut Vec<u8>) -> Taken {
     let plan = integers::estimate(wide);
     match plan.encoding() {
@@ -207,7 +216,7 @@ fn pick_integers<T: Fixed>(values: &[T], wide: &[i64], codes: &mut Codes, out: &
     }
 }
 
-/// On top of integers with or without something around them.
+/// How zstd may compress integers that are encoded by this plan.
 fn squeeze_of(plan: &integers::Plan) -> Squeeze {
     if plan.encoding() == Encoding::Binned { Squeeze::No } else { Squeeze::Blocks }
 }
@@ -287,7 +296,7 @@ fn uuids(values: &[[u8; 16]], coders: &mut Coders, out: &mut Vec<u8>) -> (Taken,
     (sixteen_bytes(values, coders, out), Zone::of_bytes(&min.to_be_bytes(), &max.to_be_bytes()))
 }
 
-/// Months, days, nanoseconds, little endian: 4, 4 and 8 bytes.
+/// Intervals as bytes, little endian: 4 of months, 4 of days, 8 of nanoseconds.
 fn intervals(values: &[arrow::datatypes::IntervalMonthDayNano]) -> Vec<[u8; 16]> {
     let mut bytes = vec![[0; 16]; values.len()];
     for (bytes, value) in bytes.iter_mut().zip(values) {
@@ -313,7 +322,7 @@ fn sixteen_bytes(values: &[[u8; 16]], coders: &mut Coders, out: &mut Vec<u8>) ->
     (Encoding::Plain, Squeeze::Blocks)
 }
 
-/// Text and binary.
+/// Texts and binary values.
 fn strings(
     offsets: &[i32],
     data: &[u8],

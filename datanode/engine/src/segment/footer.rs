@@ -1,5 +1,5 @@
-//! The footer: columns, sort key, row groups, pages, zone maps, and since version 3 the pieces of row groups. Serialised
-//! with rkyv, so that it is checked once when a file is opened and then read in place.
+//! The footer: columns, sort key, row groups, pages, zone maps, and since version 3 the pieces of row groups. The
+//! footer is serialised with rkyv, so that it is checked once when a file is opened and then read in place.
 
 use meridian_proto::ids::ColumnId;
 use meridian_proto::types::SqlType;
@@ -12,7 +12,7 @@ use super::format::HEADER_BYTES;
 use super::page::{PAGE_CHECKSUM_BYTES, PAGE_HEADER_BYTES};
 use super::zone::Zone;
 
-/// Since when footers say where pieces lie.
+/// First version whose footers contain pieces.
 const PIECES_VERSION: u32 = 3;
 /// The longest name of a type, `numeric(38,-37)[]` and the like. Bounds the recursion of its parser.
 const TYPE_NAME_BYTES_MAX: usize = 64;
@@ -20,7 +20,7 @@ const TYPE_NAME_BYTES_MAX: usize = 64;
 /// Contents of a file of format version 1 or 2.
 #[derive(Clone, Debug, Archive, Serialize)]
 pub struct FooterV1 {
-    /// In the order of the table's schema when the file was written.
+    /// Columns in the order of the table's schema when the file was written.
     pub columns: Vec<FooterColumn>,
     pub segment_by: Vec<u16>,
     pub time_column: Option<u16>,
@@ -33,7 +33,7 @@ pub struct FooterV1 {
 #[derive(Clone, Debug, Archive, Serialize)]
 pub struct FooterColumn {
     pub id: u16,
-    /// As `SqlType` prints it.
+    /// Name of the type, as `SqlType::stored_name` gives it.
     pub sql_type: String,
 }
 
@@ -58,15 +58,15 @@ pub struct FooterRange {
 pub struct FooterCommits {
     pub min: u64,
     pub max: u64,
-    /// Absent when all are the same.
+    /// Absent when all commit timestamps are equal.
     pub page: Option<FooterPage>,
 }
 
 #[derive(Clone, Debug, Archive, Serialize)]
 pub struct FooterPage {
-    /// In the file.
+    /// Offset in the file.
     pub offset: u64,
-    /// With header and checksum.
+    /// Size with header and checksum.
     pub bytes: u32,
     pub encoding: u8,
     pub null_count: u32,
@@ -77,18 +77,18 @@ pub struct FooterPage {
 #[derive(Clone, Debug, Archive, Serialize)]
 pub struct FooterV3 {
     pub contents: FooterV1,
-    /// One per row group; absent where pieces would not pay.
+    /// Pieces of each row group; absent where they would not pay.
     pub pieces: Vec<Option<FooterPieces>>,
 }
 
-/// Runs of rows of one series and one bucket of time.
+/// Pieces of a row group: runs of rows of one series and one bucket of time.
 #[derive(Clone, Debug, Archive, Serialize)]
 pub struct FooterPieces {
-    /// Of a bucket.
+    /// Width of a bucket.
     pub width_us: i64,
     pub count: u32,
     pub directory: FooterPlace,
-    /// Of the columns that have statistics, in order.
+    /// Columns that have statistics, in order.
     pub columns: Vec<FooterPieceColumn>,
 }
 
@@ -99,16 +99,16 @@ pub struct FooterPieceColumn {
     pub place: FooterPlace,
 }
 
-/// Where bytes with a checksum of their own lie.
+/// Position of bytes that have a checksum of their own.
 #[derive(Clone, Copy, Debug, Archive, Serialize)]
 pub struct FooterPlace {
-    /// In the file.
+    /// Offset in the file.
     pub offset: u64,
-    /// With the checksum.
+    /// Size with the checksum.
     pub bytes: u32,
 }
 
-/// A footer that was validated.
+/// A validated footer.
 pub struct Footer {
     bytes: AlignedVec,
     has_pieces: bool,
@@ -141,7 +141,7 @@ impl Footer {
         Ok(Self { bytes: aligned, has_pieces, columns })
     }
 
-    /// The footer in place.
+    /// The footer, read in place.
     pub fn get(&self) -> &ArchivedFooterV1 {
         match self.with_pieces() {
             Some(footer) => &footer.contents,
@@ -175,7 +175,7 @@ fn columns(footer: &ArchivedFooterV1) -> Result<Vec<(ColumnId, SqlType)>, String
     let mut columns = Vec::with_capacity(footer.columns.len());
     for column in footer.columns.iter() {
         let name = column.sql_type.as_str();
-        let sql_type = if name.len() <= TYPE_NAME_BYTES_MAX { SqlType::parse(name) } else { None };
+        let sql_type = if name.len() <= TYPE_NAME_BYTES_MAX { SqlType::parse_stored(name) } else { None };
         let sql_type = sql_type.ok_or_else(|| format!("column {} has the unknown type {name:?}", column.id))?;
         columns.push((ColumnId(column.id.to_native()), sql_type));
     }

@@ -1,5 +1,5 @@
-//! What frames a segment file: the header block at its start and the trailer at its end. Both begin or end with fields
-//! that stay where they are in every later version, so that an old release can name a newer file.
+//! The frame of a segment file: the header block at its start and the trailer at its end. Their outermost fields keep
+//! their places in every later version, so that an old release can report the version of a newer file.
 //!
 //! ```text
 //! header block, file offset 0, 4096 bytes
@@ -43,10 +43,10 @@ const HEADER_MAGIC: &[u8; 8] = b"MRDNSEGM";
 const TRAILER_MAGIC: &[u8; 8] = b"MRDNSEGE";
 const HEADER_FIELDS_BYTES: usize = 64;
 
-/// Whose rows a file holds.
+/// Identity of a segment file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// Of the format; what is written has [`SEGMENT_VERSION`].
+    /// Version of the format; new files have [`SEGMENT_VERSION`].
     pub version: u32,
     pub cluster: ClusterId,
     pub chunk: ChunkId,
@@ -55,7 +55,7 @@ pub struct Header {
     pub schema_version: SchemaVersion,
 }
 
-/// Where the footer lies.
+/// Position of the footer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Trailer {
     pub footer_offset: u64,
@@ -80,7 +80,7 @@ impl Header {
         bytes
     }
 
-    /// Reads the header; a newer version is refused by name.
+    /// Reads the header. A newer version is refused with its number.
     pub fn decode(path: &Path, bytes: &[u8]) -> Result<Self, EngineError> {
         let corrupt = |reason: &str| EngineError::corruption(path, 0, reason);
         let fields =
@@ -112,7 +112,7 @@ fn checked_version(path: &Path, version: u32) -> Result<u32, EngineError> {
 }
 
 impl Trailer {
-    /// The trailer's bytes when it lies at `offset`.
+    /// The trailer's bytes. Their checksum covers the position `offset` of the trailer.
     pub fn encode(&self, header: &Header, offset: u64) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(TRAILER_BYTES);
         bytes.extend_from_slice(&self.footer_offset.to_le_bytes());

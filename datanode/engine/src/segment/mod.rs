@@ -1,9 +1,9 @@
-//! Immutable columnar files of a chunk: rows sorted by series, time and arrival, cut into row groups, each column of a
-//! row group one page. What the bytes are stands in FORMAT.md.
+//! Immutable columnar files of a chunk: rows sorted by series, time and arrival, cut into row groups. Each column of a
+//! row group is one page. docs/format/segment.md describes the bytes.
 //!
-//! [`write`] streams sorted rows into a new file, [`SegmentReader`] prunes row groups and reads columns of them. Below
-//! them, each using those before: [`encoding`] (values to bytes), `page` (compression and checksum), `zone` (zone maps),
-//! `encode` and `decode` (Arrow arrays to pages and back), `footer` and `format` (what frames a file).
+//! [`write`] streams sorted rows into a new file. [`SegmentReader`] prunes row groups and reads columns of them. Below
+//! them, each using those before: [`encoding`] (values to bytes), `page` (compression and checksum), `zone` (zone
+//! maps), `encode` and `decode` (Arrow arrays to pages and back), `footer` and `format` (the frame of a file).
 
 pub mod encoding;
 mod page;
@@ -37,14 +37,15 @@ pub use reader::{Commits, RowGroup, RowGroupRows, SegmentExpectation, SegmentRea
 pub use statistics::ZoneStatistics;
 pub use writer::{SegmentLimits, SegmentRows, SegmentSpec, SegmentSummary, write};
 
-/// Version of the files that are written, and the newest that is read.
+/// Version of new files, and the newest that can be read.
 pub const SEGMENT_VERSION: u32 = 5;
-/// The oldest that is read.
+/// The oldest version that can be read.
 pub const SEGMENT_VERSION_MIN: u32 = 1;
-/// Rows of a row group, at most, in files that are written.
+/// Most rows of a row group in new files.
 pub const ROW_GROUP_ROWS_MAX: usize = 64 << 10;
-/// Rows of a row group that a reader accepts: 16 times more than are written, for writers to come.
+/// Most rows of a row group that a reader accepts: 16 times more than are written, so that later releases may write
+/// more.
 pub const ROW_GROUP_ROWS_LIMIT: usize = 1 << 20;
-/// Arrow bytes of a row group, at most, unless a single row has more.
-/// 64 Ki rows of the TSBS shape (200 bytes) are 13 MiB.
+/// Most Arrow bytes of a row group in new files, unless a single row has more. 64 Ki rows of the TSBS shape (200 bytes)
+/// are 13 MiB.
 pub const ROW_GROUP_BYTES_MAX: usize = 32 << 20;

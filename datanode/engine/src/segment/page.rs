@@ -1,5 +1,5 @@
-//! The frame of a page: one column of one row group, its null mask and values each compressed with zstd where that
-//! saves enough, and a checksum that also covers the place where the page belongs.
+//! The frame of a page: one column of one row group. Its null mask and its values are each compressed with zstd where
+//! that saves enough. Its checksum also covers the place where the page belongs.
 //!
 //! ```text
 //! offset  size  field
@@ -28,26 +28,26 @@ pub const PAGE_HEADER_BYTES: usize = 20;
 /// Bytes of the checksum at the end.
 pub const PAGE_CHECKSUM_BYTES: usize = 4;
 
-/// Values shorter than this are not compressed as a whole: what that saves is not worth a reader's time.
+/// Least size of values that are compressed as a whole: shorter ones save too little for the time that a reader needs.
 const SQUEEZED_BYTES_MIN: usize = 2048;
-/// Values of which a part can be read must save one byte in so many, since compressed they are read as a whole.
+/// Values that can be read in part must shrink by 1 / 4 to be compressed, since compressed values are read as a whole.
 const PART_SAVES_PART: usize = 4;
 
 const NULLS: u8 = 1;
 const MASK_ZSTD: u8 = 2;
 const VALUES_ZSTD: u8 = 4;
 
-/// What compressing the values of a page with zstd may do.
+/// How zstd may compress the values of a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Squeeze {
-    /// Nothing: they have the entropy of their bits already.
+    /// Not at all: the encoding has left no redundancy.
     No,
-    /// Blocks of them can be read by themselves as long as they are not compressed.
+    /// Only for a large saving: blocks can be read separately as long as they are not compressed.
     Blocks,
     Whole,
 }
 
-/// Compresses the parts of pages. One per writer: its context is reused.
+/// Compresses the parts of pages. Each writer has one framer, whose context is reused.
 pub struct Framer {
     compressor: Compressor<'static>,
     squeezed: Vec<u8>,
@@ -92,7 +92,7 @@ impl Framer {
         }
     }
 
-    /// Appends the part, compressed where that saves enough, and tells whether it is.
+    /// Appends the part, compressed where that saves enough; returns whether it is compressed.
     fn squeeze(&mut self, part: &[u8], saves_part: usize, out: &mut Vec<u8>) -> bool {
         let stored = squeeze(&mut self.compressor, &mut self.squeezed, part, saves_part);
         out.extend_from_slice(stored);
@@ -100,7 +100,7 @@ impl Framer {
     }
 }
 
-/// The checksum of a page at its place.
+/// Checksum of a page, which also covers its position.
 pub fn checksum(chunk: ChunkId, segment: SegmentId, offset: u64, page: &[u8]) -> u32 {
     let mut place = [0; 24];
     place[..8].copy_from_slice(&chunk.0.to_le_bytes());
@@ -109,7 +109,7 @@ pub fn checksum(chunk: ChunkId, segment: SegmentId, offset: u64, page: &[u8]) ->
     crc32c::crc32c_append(crc32c::crc32c(&place), page)
 }
 
-/// A page's parts, still encoded but no longer compressed.
+/// A page's parts, decompressed but still encoded.
 #[derive(Debug)]
 pub struct Parts<'a> {
     pub encoding: Encoding,
@@ -117,7 +117,7 @@ pub struct Parts<'a> {
     pub values: Cow<'a, [u8]>,
 }
 
-/// Takes a page apart that must have `rows` rows and at most `values_max` bytes of values.
+/// Takes a page apart, which must have `rows` rows and at most `values_max` bytes of values.
 pub fn unframe<'a>(page: &'a [u8], rows: usize, values_max: usize) -> Result<Parts<'a>, Flaw> {
     let mut input = Input::new(page);
     let [code, flags, zero_a, zero_b] = input.array::<4>()?;
@@ -144,7 +144,7 @@ pub fn unframe<'a>(page: &'a [u8], rows: usize, values_max: usize) -> Result<Par
     Ok(Parts { encoding, mask, values })
 }
 
-/// One part of `raw` bytes.
+/// One part of a page, which has `raw` bytes when decompressed.
 fn part<'a>(stored: &'a [u8], zstd: bool, raw: usize) -> Result<Cow<'a, [u8]>, Flaw> {
     match zstd {
         true => section::expand(stored, raw).map(Cow::Owned),

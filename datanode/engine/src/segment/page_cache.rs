@@ -1,10 +1,10 @@
-//! Pages of a shard's segments in memory, all files together within one budget: as they are stored, their checksum
-//! verified, or decoded where they are small. Reads go past the kernel's own cache, so that without this one every query
-//! would wait for the disk.
+//! Cache for the pages of a shard's segments, with one budget for all files. Pages are cached as they are stored, with
+//! a verified checksum, or decoded where they are small. Reads bypass the kernel's own cache, so without this one every
+//! query would wait for the disk.
 //!
-//! While there is room every page that was read gets in; then one only takes the place of a page that was asked for less
-//! often, so that reading a large segment once leaves the others where they are (the idea of TinyLFU, ACM ToS 2017, with
-//! a clock to find the page that may go). Segments never change, so nothing here is ever out of date.
+//! While there is room, every page that was read is cached. After that a page only replaces one that was requested less
+//! often, so that one read of a large segment does not evict the others. This is the idea of TinyLFU (ACM ToS 2017),
+//! with a clock to find the page to evict. Segments never change, so no entry is ever out of date.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{HashMap, VecDeque};
@@ -15,21 +15,21 @@ use xxhash_rust::xxh3::xxh3_64;
 
 use super::pieces::{PieceColumn, Pieces};
 
-/// Of an entry beside what it holds.
+/// Bytes of an entry beside its contents.
 const ENTRY_BYTES: usize = 160;
-/// A page that is larger than this part of all stays outside.
+/// Pages larger than 1 / 8 of the cache are not cached.
 const LARGE_PART: usize = 8;
-/// Counters of uses: 64 Ki for the 8192 pages of 16 KiB that fit into 128 MiB.
+/// Number of counters of uses: 64 Ki for the 8192 pages of 16 KiB that fit into 128 MiB.
 const COUNTERS: usize = 1 << 16;
 const COUNTERS_PER_PAGE: u64 = 4;
 const COUNT_MAX: u8 = 15;
-/// All counts are halved after so many uses: what was asked for long ago is worth less.
+/// Number of uses after which all counts are halved, so that old requests count less than new ones.
 const USES_MAX: usize = 4 * COUNTERS;
 
-/// What is held of a page.
+/// Cached form of a page.
 #[derive(Clone)]
 pub enum Held {
-    /// Without its checksum.
+    /// Stored bytes without their checksum.
     Stored(Rc<[u8]>),
     Pieces(Rc<Pieces>),
     PieceColumn(Rc<PieceColumn>),
@@ -45,11 +45,11 @@ impl Held {
     }
 }
 
-/// Of one shard.
+/// The page cache of one shard.
 pub struct PageCache {
     bytes_max: usize,
     bytes: Rc<Cell<usize>>,
-    /// All entries, those that are gone among them, in the order in which they are looked at when one must go.
+    /// All entries in the order in which they are considered for eviction. Some may belong to closed files.
     clock: RefCell<VecDeque<Weak<Entry>>>,
     entries: Rc<Cell<usize>>,
     uses: RefCell<Uses>,
@@ -59,13 +59,13 @@ pub struct PageCache {
     read_ahead: Cell<u64>,
 }
 
-/// What became of requests for pages.
+/// Counters of the requests for pages.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PageCacheFigures {
     pub bytes: u64,
     pub hits: u64,
     pub misses: u64,
-    /// Pages that were there since a scan had them read before it came to them; neither hits nor misses.
+    /// Pages that a scan had read before it needed them; neither hits nor misses.
     pub read_ahead: u64,
 }
 
@@ -85,7 +85,7 @@ impl PageCache {
         })
     }
 
-    /// A place for the pages of one file. They go when it is dropped.
+    /// Adds a file, whose pages stay in the cache until the result is dropped.
     #[must_use]
     pub fn file(self: &Rc<Self>) -> Rc<FilePages> {
         let number = self.file_next.replace(self.file_next.get() + 1);
@@ -108,7 +108,7 @@ impl PageCache {
         }
     }
 
-    /// Whether there is room for a page, or pages that were asked for less often made some.
+    /// Whether there is room for a page. Evicts pages for it that were requested less often.
     fn makes_room(&self, key: u64, bytes: usize) -> bool {
         if bytes > self.bytes_max / LARGE_PART {
             return false;
@@ -128,7 +128,7 @@ impl PageCache {
         true
     }
 
-    /// Takes the entry out of the clock that was not used since the hand last came by.
+    /// Takes the next entry out of the clock that was not used since the hand last passed it.
     fn oldest(&self) -> Option<Rc<Entry>> {
         let mut clock = self.clock.borrow_mut();
         loop {
@@ -143,26 +143,28 @@ impl PageCache {
     fn remember(&self, entry: &Rc<Entry>) {
         let mut clock = self.clock.borrow_mut();
         clock.push_back(Rc::downgrade(entry));
-        // Of files that are gone, entries stay here until the hand comes by, which it does not while there is room.
+        // The clock hand removes entries of deleted files, but stands still while the cache has room. So they are swept
+        // here.
         if clock.len() > 2 * self.entries.get() + 64 {
             clock.retain(|entry| entry.strong_count() > 0);
         }
     }
 }
 
-/// The pages of one file, by their place in it.
+/// Cached pages of one file, by their offset.
 pub struct FilePages {
     me: Weak<Self>,
     cache: Rc<PageCache>,
     number: u64,
     entries: RefCell<ByOffset<Rc<Entry>>>,
-    /// Stored pages that a scan will ask for next, beside the cache: who had them read bounds them.
+    /// Stored pages that a scan will request next. The scan limits their size; the cache's budget does not include
+    /// them.
     ahead: RefCell<ByOffset<Rc<[u8]>>>,
 }
 
 type ByOffset<T> = HashMap<u64, T, BuildHasherDefault<OffsetHasher>>;
 
-/// Multiplies by the golden ratio: offsets are no input that somebody could choose so that they collide.
+/// Multiplies by the golden ratio. Nobody can choose offsets so that they collide.
 #[derive(Default)]
 struct OffsetHasher(u64);
 
@@ -201,7 +203,7 @@ impl FilePages {
         })
     }
 
-    /// Keeps it if it is worth its memory.
+    /// Caches the page if it is worth its memory.
     pub fn put(&self, offset: u64, held: &Held) {
         let (key, bytes) = (self.key(offset), held.bytes() + ENTRY_BYTES);
         let replaced = self.entries.borrow_mut().remove(&offset);
@@ -218,12 +220,12 @@ impl FilePages {
         self.entries.borrow_mut().insert(offset, entry);
     }
 
-    /// Whether it is there, without that counting as a use.
+    /// Whether the page is cached, without counting this as a use.
     pub fn has(&self, offset: u64) -> bool {
         self.entries.borrow().contains_key(&offset) || self.ahead.borrow().contains_key(&offset)
     }
 
-    /// Holds pages, their checksums verified, until they are asked for or the result is dropped.
+    /// Keeps pages with verified checksums until they are requested or the result is dropped.
     #[must_use]
     pub fn hold_ahead(&self, pages: Vec<(u64, Rc<[u8]>)>) -> ReadAhead {
         let offsets = pages.iter().map(|(offset, _)| *offset).collect();
@@ -236,7 +238,7 @@ impl FilePages {
     }
 }
 
-/// Pages that were read before they are asked for.
+/// Pages that were read ahead. Dropping this discards the pages that were not requested yet.
 pub struct ReadAhead {
     file: Weak<FilePages>,
     offsets: Vec<u64>,
@@ -256,7 +258,7 @@ struct Entry {
     offset: u64,
     held: Held,
     bytes: usize,
-    /// Since the hand of the clock last came by.
+    /// Whether the entry was used since the clock hand last passed it.
     is_used: Cell<bool>,
     total: Rc<Cell<usize>>,
     entries: Rc<Cell<usize>>,
@@ -275,13 +277,14 @@ impl Drop for Entry {
     }
 }
 
-/// Page and file as one well mixed number.
+/// File and page as one well mixed number.
 fn key(number: u64, offset: u64) -> u64 {
     let mixed = (number << 40 ^ offset ^ 1 << 63).wrapping_mul(0x9e37_79b9_7f4a_7c15);
     (mixed ^ mixed >> 32).wrapping_mul(0xd6e8_feb8_6659_fd93)
 }
 
-/// How often pages were asked for lately, about: pages share counters, so that a count may be too high, never too low.
+/// Estimated number of recent requests for each page. Pages share counters, so that a count may be too high, never too
+/// low.
 struct Uses {
     counts: Vec<u8>,
     noted: usize,
@@ -289,7 +292,7 @@ struct Uses {
 
 impl Uses {
     fn note(&mut self, key: u64) {
-        // Only the least ones are sure to be this page's alone.
+        // Only the least counters are raised: higher ones certainly include other pages.
         let count = self.of(key);
         for at in places(key) {
             if self.counts[at] == count {
@@ -322,7 +325,7 @@ mod tests {
         Held::Stored(vec![7; PAGE_BYTES].into())
     }
 
-    /// Asks for a page, and reads it when it is not there; whether it was.
+    /// Requests a page, and reads it if it is not cached; returns whether it was.
     fn ask(file: &FilePages, number: u64) -> bool {
         let is_there = file.get(number).is_some();
         if !is_there {

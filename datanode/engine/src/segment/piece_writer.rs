@@ -1,4 +1,4 @@
-//! Finds the pieces of a row group that is being written, and what is known of its columns in them.
+//! Finds the pieces of a row group that is being written, and the statistics of its columns in them.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -19,23 +19,26 @@ use meridian_proto::types::SqlType;
 use super::encoding::decimal::Float;
 use super::pieces::{PieceColumn, Pieces, sum_type};
 
-/// Widths of buckets, the narrowest first: each divides the next, so that pieces of one make up buckets of all wider ones.
+/// Possible widths of buckets, ascending. Each divides the next, so that pieces of one width make up the buckets of all
+/// wider ones.
 pub const WIDTHS_US: [i64; 6] = [60_000_000, 300_000_000, 900_000_000, 3_600_000_000, 21_600_000_000, 86_400_000_000];
-/// Rows of a piece on average, at least. What is known of a metric in a piece takes 6 to 10 bytes, its rows 0.3 to 1 byte
-/// each: statistics are a tenth of the file at most. For a row every 10 seconds pieces are an hour long.
+/// Least number of rows that pieces have on average. A metric's statistics take 6 to 10 bytes a piece, its rows 0.3 to
+/// 1 byte each, so that statistics are a tenth of the file at most. With a row every 10 seconds pieces are an hour
+/// long.
 const PIECE_ROWS_MIN: usize = 120;
 
-/// The first number with more digits than a numeric has.
+/// The least number with more digits than a numeric can have.
 const DECIMAL_LIMIT: u128 = 10u128.pow(DECIMAL128_MAX_PRECISION as u32);
 
-/// Pieces, and in which rows they have their least and greatest time.
+/// Pieces, with the rows in which each has its least and its greatest time.
 pub struct FoundPieces {
     pub pieces: Pieces,
     firsts: UInt32Array,
     lasts: UInt32Array,
 }
 
-/// The pieces of the narrowest width that pays. `series` are the runs of rows of one series; they follow one another.
+/// Cuts rows into pieces of the narrowest width that pays. `series` are the runs of rows of one series each, without
+/// gaps.
 pub fn find(series: &[Range<usize>], times: &[i64]) -> Option<FoundPieces> {
     let pieces_max = times.len() / PIECE_ROWS_MIN;
     let pieces = WIDTHS_US.iter().find_map(|width| cut(series, times, *width, pieces_max))?;
@@ -53,11 +56,11 @@ pub fn find(series: &[Range<usize>], times: &[i64]) -> Option<FoundPieces> {
     Some(FoundPieces { pieces, firsts: firsts.into(), lasts: lasts.into() })
 }
 
-/// `None` when there are too many, or where time has no bucket.
+/// `None` when there are too many pieces, or when a time has no bucket.
 fn cut(series: &[Range<usize>], times: &[i64], width_us: i64, pieces_max: usize) -> Option<Pieces> {
     let mut pieces = Pieces { width_us, starts: Vec::new(), buckets: Vec::new(), rows: times.len() };
     for run in series {
-        // No time lies in it, so that the first row begins a bucket.
+        // Empty, so that the first row begins a bucket.
         let mut bucket = 0..0;
         for row in run.clone() {
             if bucket.contains(&times[row]) {
@@ -80,7 +83,7 @@ pub fn bucket_of(time: i64, width_us: i64) -> Option<Range<i64>> {
     Some(start..start.checked_add(width_us)?)
 }
 
-/// The runs of rows of one series, by the columns that tell them apart.
+/// Runs of rows of one series; `keys` are the columns that identify a series.
 pub fn series_of(keys: &[ArrayRef], rows: usize) -> Result<Vec<Range<usize>>, ArrowError> {
     if keys.is_empty() {
         return Ok(std::iter::once(0..rows).collect());
@@ -88,14 +91,15 @@ pub fn series_of(keys: &[ArrayRef], rows: usize) -> Result<Vec<Range<usize>>, Ar
     Ok(arrow::compute::partition(keys)?.ranges())
 }
 
-/// Times of the kind that has pieces; `None` for other types and where one is NULL.
+/// Times of the type that can have pieces; `None` for other types, and when a time is NULL.
 pub fn times_of(array: &ArrayRef) -> Option<&[i64]> {
     let times = array.as_primitive_opt::<TimestampMicrosecondType>()?;
     (times.null_count() == 0 && !times.is_empty()).then(|| times.values().as_ref())
 }
 
 impl FoundPieces {
-    /// `None` for types without statistics. `is_time`: the column is the one that rows are sorted by.
+    /// Statistics of a column; `None` for types without any. `is_time`: the column is the time by which rows are
+    /// sorted.
     pub fn statistics(
         &self,
         array: &ArrayRef,
@@ -108,7 +112,9 @@ impl FoundPieces {
             SqlType::Int8 => Some(self.integers(array.as_primitive::<Int64Type>())?),
             SqlType::Float4 => Some(self.floats(array.as_primitive::<Float32Type>())?),
             SqlType::Float8 => Some(self.floats(array.as_primitive::<Float64Type>())?),
-            SqlType::Numeric(_) => Some(self.decimals(array.as_primitive::<Decimal128Type>(), &sum_type(sql_type))?),
+            SqlType::Numeric(Some(_)) => {
+                Some(self.decimals(array.as_primitive::<Decimal128Type>(), &sum_type(sql_type))?)
+            }
             SqlType::Timestamp | SqlType::Timestamptz if is_time => {
                 let (mins, maxs) = (take(array, &self.firsts, None)?, take(array, &self.lasts, None)?);
                 let (firsts, lasts) = (ArrayRef::clone(&mins), ArrayRef::clone(&maxs));
@@ -142,7 +148,7 @@ impl FoundPieces {
 
     fn decimals(&self, array: &PrimitiveArray<Decimal128Type>, sums_of: &SqlType) -> Result<PieceColumn, ArrowError> {
         let mut found = Collected::<Decimal128Type>::new(self.pieces.len());
-        // `None` as a whole: one does not fit.
+        // `None` once a sum does not fit.
         let mut sums = Some(Vec::with_capacity(self.pieces.len()));
         for piece in 0..self.pieces.len() {
             let (mut sum, mut ends) = (Some(0i128), None);
@@ -185,7 +191,7 @@ impl FoundPieces {
     }
 }
 
-/// Calls with each value that is not NULL; returns how many.
+/// Calls `call` with each value that is not NULL; returns their number.
 #[inline(always)]
 fn for_each_value<T: ArrowPrimitiveType>(
     array: &PrimitiveArray<T>,
@@ -209,7 +215,7 @@ fn for_each_value<T: ArrowPrimitiveType>(
     }
 }
 
-/// Counts and ends of the pieces so far.
+/// Counts, least and greatest values of the pieces so far.
 struct Collected<T: ArrowPrimitiveType> {
     counts: Vec<i64>,
     mins: Vec<Option<T::Native>>,

@@ -1,6 +1,6 @@
-//! Pieces of a row group: maximal runs of rows of one series and one aligned bucket of time, and what is known of each
-//! column in them. They say where a range of time lies without reading times, and answer aggregates over buckets without
-//! reading values; whether their rows are seen is the reader's question (R30).
+//! Pieces of a row group: maximal runs of rows of one series and one aligned bucket of time, with statistics of each
+//! column. Pieces locate a range of time without a read of times, and answer aggregates over buckets without a read of
+//! values. The reader checks whether the rows are visible (R30).
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -9,7 +9,7 @@ use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, Int64Type};
 use meridian_proto::schema::Column;
-use meridian_proto::types::{NUMERIC_UNLIMITED, SqlType};
+use meridian_proto::types::SqlType;
 
 use super::bundle;
 use super::decode;
@@ -21,17 +21,17 @@ use super::reader::{PagePlace, SegmentReader, What};
 use crate::disk::DiskFile;
 use crate::error::EngineError;
 
-/// Where the pieces of a row group lie.
+/// Directory of a row group's pieces.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Pieces {
-    /// Of a bucket, in microseconds. Buckets begin at multiples of it since 1970-01-01 00:00 UTC: for the widths that are
-    /// written, up to a day, those are the buckets of `time_bucket` with its own origin, too.
+    /// Width of a bucket in microseconds. Buckets begin at multiples of it since 1970-01-01 00:00 UTC. For the widths
+    /// that are written, up to a day, these are also the buckets of `time_bucket` with its default origin.
     pub width_us: i64,
     /// First row of each piece, ascending from 0. A series begins with a piece.
     pub starts: Vec<u32>,
     /// Start of each piece's bucket, in microseconds since 1970.
     pub buckets: Vec<i64>,
-    /// Of the row group.
+    /// Number of rows in the row group.
     pub rows: usize,
 }
 
@@ -58,7 +58,7 @@ impl Pieces {
         size_of::<Self>() + self.starts.len() * 4 + self.buckets.len() * 8
     }
 
-    /// Appends the directory, without a checksum: rows of the pieces, numbers of their buckets.
+    /// Appends the directory, without a checksum: numbers of rows in the pieces, then numbers of their buckets.
     pub(super) fn encode(&self, encoder: &mut ColumnEncoder, out: &mut Vec<u8>) -> Result<(), EngineError> {
         let lengths: Int64Array = (0..self.len()).map(|piece| Some(self.rows_of(piece).len() as i64)).collect();
         let numbers: Int64Array = self.buckets.iter().map(|bucket| Some(bucket / self.width_us)).collect();
@@ -69,7 +69,7 @@ impl Pieces {
         Ok(())
     }
 
-    /// Reads the directory of so many pieces.
+    /// Decodes the directory of `count` pieces.
     pub(super) fn decode(bytes: &[u8], width_us: i64, count: usize, rows: usize) -> Result<Self, Flaw> {
         let [lengths, numbers] = bundle::parts(bytes)?;
         let (lengths, numbers) = lengths.zip(numbers).ok_or(Flaw("a directory of pieces is not complete"))?;
@@ -92,23 +92,23 @@ impl Pieces {
     }
 }
 
-/// What is known of a column in each piece: one entry per piece in every array.
+/// Statistics of a column. Every array has one entry per piece.
 #[derive(Clone, Debug)]
 pub struct PieceColumn {
-    /// Values that are not NULL.
+    /// Number of values that are not NULL.
     pub counts: Int64Array,
-    /// Sums of those values, NULL where there are none: i64 of integers, f64 of floats, added in the order of rows, numerics
-    /// of 38 digits of numerics. `None` of times, and where a sum does not fit.
+    /// Sums of those values; NULL without any. Sums of integers are i64, sums of floats are f64, added in the order of
+    /// rows, and sums of numerics have 38 digits. `None` for times, and when a sum does not fit.
     pub sums: Option<ArrayRef>,
-    /// Of the column's type; NULL where there are no values.
+    /// Least and greatest values, of the column's type; NULL without any.
     pub mins: ArrayRef,
     pub maxs: ArrayRef,
-    /// The column's value in the row with the least and the greatest time, which may be NULL; of several such rows, in the
-    /// one that came first.
+    /// Values in the rows with the least and the greatest time, which may be NULL. Of several such rows the first one
+    /// counts.
     pub firsts: ArrayRef,
     pub lasts: ArrayRef,
-    /// Pieces of which sums, least and greatest values are as decoding the rows would give them; `None`: all. Not so where
-    /// a float is NaN, infinite or -0.0, or a sum of floats overflows. Counts, firsts and lasts always are.
+    /// Pieces whose sums, least and greatest values equal those of the decoded rows; `None`: all pieces. Not so where a
+    /// float is NaN, infinite or -0.0, or a sum of floats overflows. Counts, firsts and lasts are always exact.
     pub known: Option<BooleanBuffer>,
 }
 
@@ -137,7 +137,7 @@ impl PieceColumn {
             .known
             .clone()
             .map(|known| -> ArrayRef { std::sync::Arc::new(arrow::array::BooleanArray::new(known, None)) });
-        // Of times, the least and the greatest are the first and the last.
+        // For times, the least and the greatest values are also the first and the last ones.
         let (firsts, lasts) = if is_time(sql_type) { (None, None) } else { (Some(&self.firsts), Some(&self.lasts)) };
         let parts = [
             (Some(&counts), &SqlType::Int8),
@@ -158,7 +158,7 @@ impl PieceColumn {
         Ok(())
     }
 
-    /// Reads the statistics of a column of that type in so many pieces.
+    /// Decodes the statistics of a column of that type in `count` pieces.
     pub(super) fn decode(bytes: &[u8], sql_type: &SqlType, count: usize) -> Result<Self, Flaw> {
         let [counts, sums, mins, maxs, firsts, lasts, known] = bundle::parts(bytes)?;
         let array = |part: Option<&[u8]>, sql_type: &SqlType| {
@@ -187,20 +187,17 @@ pub(super) fn is_time(sql_type: &SqlType) -> bool {
     matches!(sql_type, SqlType::Timestamp | SqlType::Timestamptz)
 }
 
-/// Of the sums of a column.
+/// Type of a column's sums.
 pub(super) fn sum_type(sql_type: &SqlType) -> SqlType {
     match sql_type {
         SqlType::Float4 | SqlType::Float8 => SqlType::Float8,
-        SqlType::Numeric(limits) => {
-            let (_, scale) = limits.unwrap_or(NUMERIC_UNLIMITED);
-            SqlType::Numeric(Some((DECIMAL128_MAX_PRECISION, scale)))
-        }
+        SqlType::Numeric(Some((_, scale))) => SqlType::Numeric(Some((DECIMAL128_MAX_PRECISION, *scale))),
         _ => SqlType::Int8,
     }
 }
 
 impl<F: DiskFile> SegmentReader<F> {
-    /// The pieces of a row group; `None` where the file knows none.
+    /// The pieces of a row group; `None` where the file has none.
     pub async fn pieces(&self, row_group: usize) -> Result<Option<Rc<Pieces>>, EngineError> {
         let Some(footer) = self.footer().pieces(row_group) else { return Ok(None) };
         let place = PagePlace::of_bundle(&footer.directory, What::Pieces { row_group });
@@ -216,8 +213,8 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(Some(pieces))
     }
 
-    /// What is known of a column in each piece; `None` without pieces and for other types than integers, floats, numerics
-    /// and the time that rows are sorted by.
+    /// Statistics of a column in each piece. `None` without pieces, and for all but integers, floats, numerics and the
+    /// time that rows are sorted by.
     pub async fn piece_statistics(
         &self,
         row_group: usize,
@@ -226,7 +223,7 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(self.piece_columns(row_group, std::slice::from_ref(column)).await?.pop().flatten())
     }
 
-    /// As [`Self::piece_statistics`], of several columns with few reads.
+    /// Like [`Self::piece_statistics`], for several columns with few reads.
     pub async fn piece_columns(
         &self,
         row_group: usize,
@@ -259,7 +256,7 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(found)
     }
 
-    /// Where a column's statistics are; `None` when it has none, or is of another type in the file.
+    /// Position of a column's statistics; `None` when it has none, or has another type in the file.
     fn piece_place(&self, row_group: usize, footer: &ArchivedFooterPieces, column: &Column) -> Option<PagePlace> {
         let position = self.position_of(column.id)?;
         if self.footer().columns()[position].1 != column.sql_type {

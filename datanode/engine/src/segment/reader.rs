@@ -1,6 +1,6 @@
-//! Reads a segment file: the footer once, then pages of the row groups and columns that are asked for, from the shard's
-//! page cache where they are in it. Every checksum is verified when bytes come from the file; what does not match is an
-//! error that names file, row group, column and byte, never data.
+//! Reads a segment file: the footer once, then pages of the requested row groups and columns, from the shard's page
+//! cache if they are there. Every checksum is verified when bytes come from the file. A mismatch is an error that names
+//! file, row group, column and byte; such data is never returned.
 
 use std::fmt;
 use std::ops::Range;
@@ -32,12 +32,13 @@ use crate::scan::Bound;
 const TAIL_BYTES: u64 = 64 << 10;
 /// Pages with at most this much between them are read at once: reading 16 KiB more takes less time than another read.
 const GAP_BYTES_MAX: u64 = 16 << 10;
-/// Longest read that is put together from several pages.
+/// Longest read that covers several pages.
 const READ_BYTES_MAX: u64 = 2 << 20;
-/// Of the pages that a scan has read ahead. A row group of the TSBS shape has 0.2 MiB, or 0.8 MiB with two decimals.
+/// Most bytes of pages that a scan reads ahead. A row group of the TSBS shape has 0.2 MiB, or 0.8 MiB with two
+/// decimals.
 const AHEAD_BYTES_MAX: usize = 4 << 20;
 
-/// Which file it must be.
+/// Identity that the file must have.
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentExpectation {
     pub cluster: ClusterId,
@@ -63,14 +64,14 @@ pub struct RowGroup {
     pub time: Option<(i64, i64)>,
     /// Range of the commit timestamps, both ends inclusive; `None` in a staged run.
     pub commits: Option<(Ts, Ts)>,
-    /// All pages, as stored.
+    /// Stored bytes of all pages.
     pub page_bytes: u64,
 }
 
 /// Decoded rows of one row group.
 #[derive(Clone, Debug)]
 pub struct RowGroupRows {
-    /// The columns asked for, in that order.
+    /// The requested columns, in the requested order.
     pub batch: RecordBatch,
     /// Commit timestamp of each row; `None` in a staged run.
     pub commits: Option<Commits>,
@@ -78,9 +79,9 @@ pub struct RowGroupRows {
     pub bytes_read: u64,
 }
 
-/// Some columns of a row group, or some rows of them.
+/// Some columns of a row group, with all or some of its rows.
 pub struct RowGroupColumns {
-    /// In the order asked for.
+    /// The requested columns, in the requested order.
     pub arrays: Vec<ArrayRef>,
     /// Bytes that were read from the file.
     pub bytes_read: u64,
@@ -94,11 +95,11 @@ pub enum Commits {
     Each(Vec<u64>),
 }
 
-/// How rows are read.
+/// Options of a read.
 #[derive(Clone, Copy)]
 struct Reading {
     has_commits: bool,
-    /// Whether pages may stay in the cache.
+    /// Whether the pages are cached.
     is_kept: bool,
 }
 
@@ -106,7 +107,7 @@ impl Reading {
     const ALL: Self = Self { has_commits: true, is_kept: true };
 }
 
-/// A page to read: where it is, and which one, for messages.
+/// Position of a page, and what it contains, for messages.
 #[derive(Clone, Copy)]
 pub(super) struct PagePlace {
     offset: u64,
@@ -168,8 +169,8 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(Self { file, header, footer, file_bytes, cache: None })
     }
 
-    /// Refuses a file that a newer release has written, by its first block. What else may be wrong with it is told when
-    /// it is opened.
+    /// Refuses a file that a newer release has written, judged by its first block. Any other fault is reported when the
+    /// file is opened.
     pub async fn refuse_newer<D: Disk<File = F>>(
         disk: &D,
         directory: &Path,
@@ -184,7 +185,7 @@ impl<F: DiskFile> SegmentReader<F> {
         }
     }
 
-    /// Keeps pages in this part of a cache from now on.
+    /// Caches the file's pages in `pages` from now on.
     #[must_use]
     pub fn cached(self, pages: Rc<FilePages>) -> Self {
         Self { cache: Some(pages), ..self }
@@ -198,12 +199,12 @@ impl<F: DiskFile> SegmentReader<F> {
         self.header.segment
     }
 
-    /// The version of the table's schema that the rows were written under.
+    /// Version of the table's schema under which the rows were written.
     pub fn schema_version(&self) -> SchemaVersion {
         self.header.schema_version
     }
 
-    /// Bytes that the open reader takes.
+    /// Memory of the open reader.
     pub fn memory_bytes(&self) -> usize {
         size_of::<Self>() + self.footer.memory_bytes()
     }
@@ -238,8 +239,8 @@ impl<F: DiskFile> SegmentReader<F> {
         &self.footer
     }
 
-    /// The row groups that may hold a row within all bounds, in order. A bound with a side is met by no NULL, so that
-    /// neither are columns that were added after the file was written.
+    /// The row groups that may have a row within all bounds, in order. NULL meets no bound that has an end, so a column
+    /// that was added after the file was written meets none either.
     pub fn prune(&self, schema: &TableSchema, bounds: &[Bound]) -> Vec<usize> {
         let footer = self.footer.get();
         let may_match =
@@ -247,7 +248,7 @@ impl<F: DiskFile> SegmentReader<F> {
         (0..footer.row_groups.len()).filter(|at| may_match(&footer.row_groups[*at])).collect()
     }
 
-    /// Whether a row group may hold a row that meets one bound of each list.
+    /// Whether a row group may have a row that meets one bound of each list.
     pub fn may_hold(&self, row_group: usize, schema: &TableSchema, any_of: &[Vec<Bound>]) -> bool {
         let group = &self.footer.get().row_groups[row_group];
         any_of.iter().all(|bounds| bounds.iter().any(|bound| self.may_match(group, schema, bound)))
@@ -270,8 +271,8 @@ impl<F: DiskFile> SegmentReader<F> {
         self.footer.columns().iter().position(|(column, _)| *column == id)
     }
 
-    /// Reads the columns of a row group, those that the file does not have as NULLs. Pages that lie together are read
-    /// together, and not kept in the cache: this is for who reads the file once. `pause` is awaited between columns.
+    /// Reads columns of a row group. Columns that the file lacks are NULL. Neighbouring pages are read together, and
+    /// are not cached: this is for callers that read the file once. `pause` is awaited between columns.
     ///
     /// # Panics
     /// When there is no such row group: its number comes from this reader.
@@ -286,8 +287,8 @@ impl<F: DiskFile> SegmentReader<F> {
         self.read_selection(row_group, columns, &selection, Reading { is_kept: false, ..Reading::ALL }, pause).await
     }
 
-    /// As [`Self::read`], of some rows only, whose blocks alone are decoded: `ranges` ascend and do not overlap. Pages are
-    /// kept in the cache.
+    /// Like [`Self::read`], for some rows only: no other blocks are decoded. `ranges` must ascend and not overlap. The
+    /// pages are cached.
     ///
     /// # Panics
     /// When there is no such row group, or a range lies outside of it.
@@ -302,7 +303,7 @@ impl<F: DiskFile> SegmentReader<F> {
         self.read_selection(row_group, columns, &selection, Reading::ALL, pause).await
     }
 
-    /// As [`Self::read_ranges`], the columns alone, without commit timestamps.
+    /// Like [`Self::read_ranges`], without commit timestamps.
     ///
     /// # Panics
     /// As [`Self::read_ranges`].
@@ -336,7 +337,7 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(RowGroupRows { batch, commits, bytes_read: read.bytes_read })
     }
 
-    /// The columns, which lie at these positions of the file, and the commit timestamps.
+    /// The columns, which have these positions in the file, and the commit timestamps.
     async fn read_arrays(
         &self,
         row_group: usize,
@@ -371,8 +372,8 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok((RowGroupColumns { arrays, bytes_read: stored.bytes_read }, commits))
     }
 
-    /// Reads the stored pages of columns that will be asked for next, beside the cache; `None` when there is nothing to
-    /// read, or too much. The bytes read come with it.
+    /// Reads the stored pages of columns that will be requested next, and keeps them beside the cache. Also returns the
+    /// number of bytes read. `None` when there is nothing to read, or too much.
     ///
     /// # Panics
     /// When there is no such row group.
@@ -407,8 +408,8 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(Some((cache.hold_ahead(held), bytes_read)))
     }
 
-    /// Distinct values of a text or bytea column and which of them each of the rows has, with the bytes read; `None` where
-    /// its page is no dictionary.
+    /// Distinct values of a text or bytea column, with the one that each row has, and the number of bytes read. `None`
+    /// where the page is no dictionary.
     ///
     /// # Panics
     /// As [`Self::read_ranges`].
@@ -431,7 +432,7 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(Some((terms.map_err(|flaw| self.damage(place, flaw.0))?, stored.bytes_read)))
     }
 
-    /// Where each column is in the file, `None` for one that was added later.
+    /// Position of each column in the file; `None` for a column that was added later.
     fn positions(&self, columns: &[Column]) -> Result<Vec<Option<usize>>, EngineError> {
         let position = |column: &Column| {
             let Some(at) = self.position_of(column.id) else { return Ok(None) };
@@ -468,7 +469,7 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(Commits::Each(decoded.map_err(|flaw| self.damage(place, flaw.0))?))
     }
 
-    /// What the cache holds of a page.
+    /// The cached form of a page.
     pub(super) fn held(&self, place: PagePlace) -> Option<Held> {
         self.cache.as_ref()?.get(place.offset)
     }
@@ -479,7 +480,7 @@ impl<F: DiskFile> SegmentReader<F> {
         }
     }
 
-    /// The pages, from the cache or from the file; those from the file with few reads and verified.
+    /// The pages, from the cache or from the file. Pages from the file are verified, and neighbours are read together.
     pub(super) async fn load(&self, mut pages: Vec<PagePlace>, is_kept: bool) -> Result<StoredPages, EngineError> {
         pages.sort_unstable_by_key(|page| page.offset);
         pages.dedup_by_key(|page| page.offset);
@@ -507,7 +508,7 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(stored)
     }
 
-    /// Where the page that begins at `start` of the bytes ends before its checksum, which matches.
+    /// Verifies the page that begins at `start` of the bytes; returns where its contents end and its checksum begins.
     fn verify(&self, page: PagePlace, start: usize, bytes: &[u8]) -> Result<usize, EngineError> {
         let stored = bytes.get(start..start + page.bytes);
         let Some((contents, checksum)) = stored.and_then(|stored| stored.split_last_chunk::<PAGE_CHECKSUM_BYTES>())
@@ -592,7 +593,7 @@ fn assemble(
     arrays: Vec<ArrayRef>,
     rows: usize,
 ) -> Result<RecordBatch, arrow::error::ArrowError> {
-    // A column that the file does not have is NULL, whatever the table demands of new rows.
+    // A column that the file lacks is NULL, even if the table demands a value in new rows.
     let field = |(column, position): (&Column, &Option<usize>)| {
         column.sql_type.field(&column.name, !column.not_null || position.is_none())
     };
@@ -600,9 +601,9 @@ fn assemble(
     RecordBatch::try_new_with_options(Arc::new(schema), arrays, &RecordBatchOptions::new().with_row_count(Some(rows)))
 }
 
-/// Pages that were found, without their checksums.
+/// Pages that were loaded, without their checksums.
 pub(super) struct StoredPages {
-    /// By their place in the file.
+    /// Pages by their offset in the file.
     pages: Vec<(u64, StoredPage)>,
     bytes_read: u64,
 }
@@ -613,18 +614,18 @@ enum StoredPage {
 }
 
 impl StoredPages {
-    /// One of those that were asked for.
+    /// One of the requested pages.
     pub(super) fn get(&self, page: PagePlace) -> &[u8] {
         match self.pages.binary_search_by_key(&page.offset, |(offset, _)| *offset).map(|at| &self.pages[at].1) {
             Ok(StoredPage::Held(bytes)) => bytes,
             Ok(StoredPage::Read(bytes, range)) => &bytes[range.clone()],
-            // A page that was not asked for is empty, which no decoder takes.
+            // A page that was not requested is empty, and every decoder refuses it.
             Err(_) => &[],
         }
     }
 }
 
-/// Puts neighbouring pages (sorted by offset) together into ranges of the file.
+/// Combines neighbouring pages (sorted by offset) into ranges of the file, each of which is one read.
 fn coalesce(pages: &[PagePlace]) -> Vec<Range<u64>> {
     let mut ranges: Vec<Range<u64>> = Vec::new();
     for page in pages {

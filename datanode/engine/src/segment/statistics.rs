@@ -1,5 +1,5 @@
-//! What a row group's zone maps say for certain: whether all rows lie within a bound, and exact extremes where the zone
-//! holds them. A zone may lie further out than the values; only what is surely a value counts as one.
+//! Facts about a row group that its zone maps prove: whether all rows lie within a bound, and exact least and greatest
+//! values. The ends of a zone may lie beyond the values, so an end counts only where it surely is a value.
 
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, SqlType};
@@ -11,6 +11,10 @@ use super::zone::{ArchivedZone, ZONE_BYTES_MAX};
 use crate::disk::DiskFile;
 use crate::scan::{Bound, Value};
 use crate::statistics::{ColumnStatistics, Known, PieceStatistics};
+
+/// An end of a numeric's zone that is shorter than this surely is a value. A truncated end loses the bytes at its end
+/// that cannot be incremented, of which a numeric has at most four.
+const NUMERIC_BYTES_SURE: usize = ZONE_BYTES_MAX - 4;
 
 /// The zone maps of one row group.
 pub struct ZoneStatistics<'a> {
@@ -25,7 +29,7 @@ impl<F: DiskFile> SegmentReader<F> {
         ZoneStatistics { columns: footer.columns(), group: &footer.get().row_groups[row_group] }
     }
 
-    /// The columns by which the rows are sorted before time.
+    /// Columns by which the rows are sorted before time.
     pub fn segment_by(&self) -> Vec<ColumnId> {
         self.footer().get().segment_by.iter().map(|id| ColumnId(id.to_native())).collect()
     }
@@ -58,7 +62,7 @@ impl PieceStatistics for ZoneStatistics<'_> {
         let rows = self.rows();
         let all_null = || ColumnStatistics { nulls: rows, min: Known::Null, max: Known::Null, ..Default::default() };
         if !self.columns.iter().any(|(id, _)| *id == column.id) {
-            // Added after the file was written: NULL in all of its rows.
+            // The column was added after the file was written, so it is NULL in all rows.
             return Some(all_null());
         }
         let page = self.page(column)?;
@@ -110,14 +114,15 @@ fn is_within(zone: &ArchivedZone, bound: &Bound) -> bool {
     }
 }
 
-/// Least and greatest value, where the zone's ends surely are values.
+/// Least and greatest value, where the ends of the zone surely are values.
 fn extremes(zone: &ArchivedZone, sql_type: &SqlType) -> (Known, Known) {
     let int = |value: i64| Known::Value(Value::Int(value));
-    // A zone holds the first zero that came, SQL's order of the two signs is not kept.
+    // A zone has the sign of whichever zero came first, which may not be the one that SQL's order wants.
     let float = |value: f64| if value == 0.0 { Known::Unknown } else { Known::Value(Value::Float(value)) };
     let text = |value: &[u8]| {
         if value.len() < ZONE_BYTES_MAX { Known::Value(Value::Bytes(value.to_vec())) } else { Known::Unknown }
     };
+    let numeric = |value: &[u8]| if value.len() < NUMERIC_BYTES_SURE { text(value) } else { Known::Unknown };
     match (zone, sql_type) {
         (_, SqlType::Bool) => (Known::Unknown, Known::Unknown),
         (ArchivedZone::Int { min, max }, _) => (int(min.to_native()), int(max.to_native())),
@@ -126,9 +131,12 @@ fn extremes(zone: &ArchivedZone, sql_type: &SqlType) -> (Known, Known) {
             (decimal(min.to_native()), decimal(max.to_native()))
         }
         (ArchivedZone::Float { min, max, nan: false }, _) => (float(min.to_native()), float(max.to_native())),
-        // Texts end nowhere with a byte that cannot be counted up, so that a cut-off end has its full length.
+        // A text has no byte that cannot be incremented, so a truncated end always has its full length.
         (ArchivedZone::Bytes { min, max: ArchivedOption::Some(max) }, SqlType::Text | SqlType::Varchar(_)) => {
             (text(min), text(max))
+        }
+        (ArchivedZone::Bytes { min, max: ArchivedOption::Some(max) }, SqlType::Numeric(None)) => {
+            (numeric(min), numeric(max))
         }
         _ => (Known::Unknown, Known::Unknown),
     }
@@ -184,5 +192,11 @@ mod tests {
         check(&Zone::of_bytes(b"a", &[b'x'; 40]), &SqlType::Text, (text("a"), Known::Unknown));
         check(&Zone::of_bytes(b"a", &[b'x'; 32]), &SqlType::Text, (text("a"), Known::Unknown));
         check(&Zone::of_bytes(b"a", b"b"), &SqlType::Char(3), unknown());
+        check(&Zone::of_bytes(b"a", b"b"), &SqlType::Numeric(None), (text("a"), text("b")));
+        check(
+            &Zone::of_bytes(b"a", &[[b'x'; 28], [0xff; 28]].concat()),
+            &SqlType::Numeric(None),
+            (text("a"), Known::Unknown),
+        );
     }
 }

@@ -1,5 +1,5 @@
-//! Writes a segment file: sorted rows come in batches of any size, are cut into row groups, encoded column by column
-//! and written as soon as enough bytes are there. One row group is in memory at a time.
+//! Writes a segment file. Sorted rows arrive in batches of any size, are cut into row groups and encoded column by
+//! column. Bytes are written as soon as there are enough. One row group is in memory at a time.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -26,24 +26,24 @@ use crate::error::EngineError;
 use crate::layout;
 use crate::scan::SortKey;
 
-/// Bytes that are written at once, about.
+/// Bytes of one write, about.
 const WRITE_BYTES: usize = 1 << 20;
-/// A row group may end up to this part of its rows early, where a series or a bucket of time ends.
+/// A row group may end early by up to 1 / 4 of its rows, where a series or a bucket of time ends.
 const EARLY_CUT_PART: usize = 4;
-/// The part of a row group's bytes that one column may have: long texts are cut at 4 MiB, since readers decode a page at a
-/// time, and many of them at once. Columns of 64 bytes a row and less are never cut for it.
+/// One column may have 1 / 8 of a row group's bytes. Long texts are cut at 4 MiB, since readers decode a whole page,
+/// and many of them at once. Columns of 64 bytes a row and less are never cut for it.
 const COLUMN_PART: usize = 8;
 
-/// Whose rows a new file holds.
+/// Identity, schema and order of a new file.
 #[derive(Clone, Debug)]
 pub struct SegmentSpec {
     pub cluster: ClusterId,
     pub table: TableId,
     pub chunk: ChunkId,
     pub segment: SegmentId,
-    /// Rows have exactly these columns, as [`TableSchema::arrow`] says.
+    /// Columns of the rows, exactly as [`TableSchema::arrow`] describes them.
     pub schema: TableSchema,
-    /// How the rows are sorted already.
+    /// Order in which the rows arrive.
     pub sort: SortKey,
 }
 
@@ -58,7 +58,7 @@ pub struct SegmentRows {
 #[derive(Clone, Copy, Debug)]
 pub struct SegmentLimits {
     pub row_group_rows_max: usize,
-    /// In Arrow's form, before encoding.
+    /// Bytes in Arrow's form, before encoding.
     pub row_group_bytes_max: usize,
 }
 
@@ -68,7 +68,7 @@ impl Default for SegmentLimits {
     }
 }
 
-/// What a file holds.
+/// Facts about a segment file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SegmentSummary {
     pub segment: SegmentId,
@@ -83,8 +83,8 @@ pub struct SegmentSummary {
 
 /// Writes the rows into a new file of the directory. It is durable, name and contents, when this returns.
 ///
-/// `pause` is awaited between columns: a place to let other tasks of the shard run. When something fails, the file is
-/// removed again as far as the disk still allows; whoever names files in a manifest does so only after success.
+/// `pause` is awaited between columns, so that other tasks of the shard can run. After a failure the file is removed,
+/// as far as the disk still allows. A manifest may name the file only after success.
 pub async fn write<D: Disk>(
     disk: &D,
     directory: &Path,
@@ -101,7 +101,7 @@ pub async fn write<D: Disk>(
             Ok(summary)
         }
         Err(error) => {
-            // The first error is the one to report; what is left over is no segment, for no manifest names it.
+            // Only the first error is reported. A file that remains is no segment, for no manifest names it.
             let _ = disk.remove(&path).await;
             Err(error)
         }
@@ -131,11 +131,11 @@ async fn write_file<D: Disk>(
     writer.finish().await
 }
 
-/// Rows that make up no row group yet.
+/// Rows that do not fill a row group yet.
 struct Pending {
     limits: SegmentLimits,
     schema: arrow::datatypes::SchemaRef,
-    /// Positions of the segment-by columns, and of the time that rows are sorted by then.
+    /// Positions of the segment-by columns; `time` is the column that rows are sorted by after them.
     series: Vec<usize>,
     time: Option<usize>,
     has_commits: Option<bool>,
@@ -185,14 +185,14 @@ impl Pending {
         Ok(())
     }
 
-    /// A row group, when there are more rows than fit into one.
+    /// The next row group, if there are more rows than fit into one.
     fn take_full(&mut self) -> Result<Option<Vec<SegmentRows>>, EngineError> {
         let full = self.rows > self.limits.row_group_rows_max || self.bytes > self.limits.row_group_bytes_max;
-        // A single row is as small as it gets.
+        // A single row cannot be split.
         if full && self.rows > 1 { self.take() } else { Ok(None) }
     }
 
-    /// A row group, when there are any rows.
+    /// The next row group, if there are any rows.
     fn take_last(&mut self) -> Result<Option<Vec<SegmentRows>>, EngineError> {
         if self.rows > 0 { self.take() } else { Ok(None) }
     }
@@ -205,7 +205,7 @@ impl Pending {
         Ok(Some(group))
     }
 
-    /// Takes rows from the front: at least one, then as many as the limits allow.
+    /// Takes rows from the front: at least one, and otherwise as many as the limits allow.
     fn take_up_to_limits(&mut self) -> Vec<SegmentRows> {
         let (mut rows, mut bytes) = (0, 0);
         let mut group = Vec::new();
@@ -230,8 +230,8 @@ impl Pending {
         group
     }
 
-    /// Gives back the rows of a series, or else of a bucket of time, that only begins in the last part of the group: one
-    /// that ends with its series has narrower zone maps, and the next one needs not begin in the middle.
+    /// Puts back the rows of a series, or else of a bucket of time, that begins in the last part of the group. A row
+    /// group that ends with its series has narrower zone maps, and the next one begins with a whole series.
     fn cut_early(&mut self, group: &mut Vec<SegmentRows>) -> Result<(), EngineError> {
         let rows: usize = group.iter().map(|rows| rows.batch.num_rows()).sum();
         let tail = rows / EARLY_CUT_PART;
@@ -271,7 +271,7 @@ impl Pending {
     }
 }
 
-/// A column of the last rows.
+/// One column of the last rows.
 fn tail_of(group: &[SegmentRows], at: usize, rows: usize) -> Result<ArrayRef, ArrowError> {
     let (mut parts, mut left) = (Vec::new(), rows);
     for rows in group.iter().rev() {
@@ -286,7 +286,7 @@ fn tail_of(group: &[SegmentRows], at: usize, rows: usize) -> Result<ArrayRef, Ar
     arrow::compute::concat(&parts)
 }
 
-/// The row in which the last of the widest buckets begins that end among these times.
+/// First row of the last bucket, for the widest buckets that have a border among these times.
 fn last_bucket(times: &ArrayRef) -> Option<usize> {
     let times = piece_writer::times_of(times)?;
     WIDTHS_US.iter().rev().find_map(|width| {
@@ -296,7 +296,7 @@ fn last_bucket(times: &ArrayRef) -> Option<usize> {
     })
 }
 
-/// The first `rows` and the rest.
+/// The first `at` rows, and the rest.
 fn split(rows: SegmentRows, at: usize) -> (Option<SegmentRows>, Option<SegmentRows>) {
     let count = rows.batch.num_rows();
     if at == 0 {
@@ -317,7 +317,7 @@ fn split(rows: SegmentRows, at: usize) -> (Option<SegmentRows>, Option<SegmentRo
     (Some(head), Some(SegmentRows { batch: batch.slice(at, count - at), commits: tail }))
 }
 
-/// How many of the first rows stay within both limits.
+/// Number of first rows that stay within both limits.
 fn rows_that_fit(batch: &RecordBatch, rows_max: usize, bytes_max: usize) -> usize {
     let rows = batch.num_rows().min(rows_max);
     if batch_bytes(&batch.slice(0, rows)) <= bytes_max {
@@ -331,8 +331,8 @@ fn rows_that_fit(batch: &RecordBatch, rows_max: usize, bytes_max: usize) -> usiz
     fits
 }
 
-/// Bytes of the rows in Arrow's form; those that a slice leaves out do not count. A column that has more than its part
-/// counts as if all were like it.
+/// Bytes of the rows in Arrow's form, without rows that a slice leaves out. If a column exceeds its part, all of the
+/// row group's bytes count as used when that column's part is.
 fn batch_bytes(batch: &RecordBatch) -> usize {
     let columns = batch.columns().iter().map(array_bytes);
     let widest = columns.clone().max().unwrap_or(0);
@@ -344,6 +344,10 @@ fn array_bytes(array: &ArrayRef) -> usize {
     match array.data_type() {
         DataType::Utf8 => array.len() * 4 + span(array.as_string::<i32>().value_offsets()),
         DataType::Binary => array.len() * 4 + span(array.as_binary::<i32>().value_offsets()),
+        DataType::LargeBinary => {
+            let offsets = array.as_binary::<i64>().value_offsets();
+            array.len() * 8 + (offsets[array.len()] - offsets[0]) as usize
+        }
         DataType::List(_) => {
             let list = array.as_list::<i32>();
             let first = list.value_offsets()[0] as usize;
@@ -363,9 +367,9 @@ struct SegmentWriter<'a, F: DiskFile> {
     spec: &'a SegmentSpec,
     time_column: Option<usize>,
     encoder: ColumnEncoder,
-    /// Bytes after `position`, not written yet.
+    /// Bytes that follow `position` and are not written yet.
     buffer: Vec<u8>,
-    /// Bytes written, whole blocks.
+    /// Number of bytes written, always whole blocks.
     position: u64,
     row_groups: Vec<FooterRowGroup>,
     pieces: Vec<Option<FooterPieces>>,
@@ -401,7 +405,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         let rows: usize = group.iter().map(|rows| rows.batch.num_rows()).sum();
         let found = self.find_pieces(&group)?;
         pause().await;
-        // Statistics lie together behind the pages, so that they are read without them.
+        // Statistics are stored together behind the pages, so that they can be read without the pages.
         let (mut statistics, mut parts) = (Vec::new(), Vec::new());
         let mut pages = Vec::with_capacity(self.spec.schema.columns.len());
         let mut time = None;
@@ -434,7 +438,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         Ok(())
     }
 
-    /// `None` where they would not pay.
+    /// The pieces of a row group; `None` where they would not pay.
     fn find_pieces(&self, group: &[SegmentRows]) -> Result<Option<FoundPieces>, EngineError> {
         let Some(time) = self.time_column else { return Ok(None) };
         let times = whole(group, time)?;
@@ -445,7 +449,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         Ok(piece_writer::find(&series.map_err(|error| EngineError::Rows(error.to_string()))?, times))
     }
 
-    /// Whether the column has any.
+    /// Appends the statistics of a column; returns whether its type has any.
     fn encode_statistics(
         &mut self,
         found: &FoundPieces,
@@ -461,7 +465,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         }
     }
 
-    /// `parts`: the column of each part of the statistics, and where it ends.
+    /// Writes the directory and the statistics of the pieces. `parts`: column and end of each part of the statistics.
     fn write_pieces(
         &mut self,
         found: &FoundPieces,
@@ -489,7 +493,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         Ok(self.seal_page(start, facts))
     }
 
-    /// `None` for a staged run.
+    /// Writes the commit timestamps; `None` for a staged run.
     fn write_commits(&mut self, group: &[SegmentRows]) -> Option<FooterCommits> {
         let commits: Vec<u64> = group.iter().filter_map(|rows| rows.commits.as_deref()).flatten().copied().collect();
         let (min, max) = (commits.iter().min().copied()?, commits.iter().max().copied()?);
@@ -509,7 +513,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         FooterPage { offset, bytes, encoding: facts.encoding.code(), null_count, zone: facts.zone }
     }
 
-    /// Appends the checksum to what begins at `start` of the buffer.
+    /// Appends the checksum to the bytes from `start` of the buffer on; returns where they will be in the file.
     fn seal(&mut self, start: usize) -> FooterPlace {
         let offset = self.position + start as u64;
         let checksum = page::checksum(self.header.chunk, self.header.segment, offset, &self.buffer[start..]);
@@ -541,7 +545,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
             footer_checksum: page::checksum(self.header.chunk, self.header.segment, footer_offset, &bytes),
         };
         self.buffer.extend_from_slice(&bytes);
-        // The trailer ends the last block, so that the file consists of whole blocks and has no length of its own.
+        // The trailer ends the last block. So the file consists of whole blocks, as direct writes need it.
         let end = (self.buffer.len() + TRAILER_BYTES).next_multiple_of(BLOCK_BYTES);
         self.buffer.resize(end - TRAILER_BYTES, 0);
         let trailer = trailer.encode(&self.header, self.position + self.buffer.len() as u64);
@@ -556,7 +560,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     fn contents(&mut self) -> FooterV1 {
         let column = |column: &meridian_proto::schema::Column| FooterColumn {
             id: column.id.0,
-            sql_type: column.sql_type.to_string(),
+            sql_type: column.sql_type.stored_name(),
         };
         let row_groups = std::mem::take(&mut self.row_groups);
         FooterV1 {
@@ -570,7 +574,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     }
 }
 
-/// A column of all rows.
+/// One column of all rows.
 fn whole(group: &[SegmentRows], at: usize) -> Result<ArrayRef, EngineError> {
     match group {
         [only] => Ok(ArrayRef::clone(only.batch.column(at))),
@@ -595,7 +599,7 @@ fn summary(segment: SegmentId, file_bytes: u64, footer: &FooterV1) -> SegmentSum
     }
 }
 
-/// The range that holds both.
+/// The least range that contains both.
 pub(super) fn widen<T: Ord>(a: (T, T), b: (T, T)) -> (T, T) {
     (a.0.min(b.0), a.1.max(b.1))
 }

@@ -1,12 +1,12 @@
-//! Zone maps: the smallest and greatest value of a column in one row group. They may only ever say "certainly no row
-//! here matches"; whatever is unclear (NaN, a bound of another type, a text too long to keep) matches.
+//! Zone maps: the least and the greatest value of a column in one row group. A zone map may only prove that no row
+//! matches. Whatever is unclear (NaN, a bound of another type, a text too long to store) counts as a match.
 
 use crate::scan::{Bound, Value};
 
-/// Bytes kept of a text or binary value.
+/// Most bytes that are stored of a text or binary value.
 pub const ZONE_BYTES_MAX: usize = 32;
 
-/// Range of the non-NULL values of a page. Both ends are inclusive, and may lie further out than the values.
+/// Range of the non-NULL values of a page. Both ends are inclusive, and may lie beyond the values.
 #[derive(Clone, Debug, Default, PartialEq, rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
 pub enum Zone {
     /// Nothing is known: a type without order, or a page without values.
@@ -16,9 +16,10 @@ pub enum Zone {
     Int { min: i64, max: i64 },
     /// `nan`: some value is NaN, which PostgreSQL sorts above all others and IEEE nowhere, so it fits every bound.
     Float { min: f64, max: f64, nan: bool },
-    /// Unscaled.
+    /// Unscaled values.
     Decimal { min: i128, max: i128 },
-    /// Text, binary and uuid by bytes. `min` may be cut off; `max` is cut off and counted up, or absent for no limit.
+    /// Text, binary and uuid, compared by bytes. `min` may be truncated; `max` may be truncated and incremented, or is
+    /// absent for no limit.
     Bytes { min: Vec<u8>, max: Option<Vec<u8>> },
 }
 
@@ -29,7 +30,7 @@ impl Zone {
     }
 }
 
-/// The value itself when short, else the shortest text above all that begin with its first bytes.
+/// The value itself if it is short, otherwise the shortest bytes above all that begin with its first bytes.
 fn upper_bound(max: &[u8]) -> Option<Vec<u8>> {
     if max.len() <= ZONE_BYTES_MAX {
         return Some(max.to_vec());
@@ -118,7 +119,7 @@ mod tests {
         check(zone(), bytes(&long), bytes(&long), true);
         check(zone(), bytes(b"y"), None, false);
         check(zone(), None, bytes(b"w"), false);
-        // 0xff cannot be counted up: the byte before is, or there is no limit.
+        // 0xff cannot be incremented, so the byte before it is. Without such a byte there is no limit.
         let mut top = vec![0xff; 40];
         check(Zone::of_bytes(b"", &top), bytes(&[0xff; 50]), None, true);
         top[0] = 7;

@@ -1,5 +1,5 @@
-//! Bytes from anywhere as a shard's log or as a chunk's manifest, with checksums that are right where that is what it
-//! takes to get further: what fuzzing and the replay of its corpora call.
+//! Arbitrary bytes as a shard's log or as a chunk's manifest, with valid checksums where decoding would stop without
+//! them. Fuzz targets and the replay of their corpora call these functions.
 
 use std::path::{Path, PathBuf};
 
@@ -19,11 +19,12 @@ const NODE: NodeId = NodeId(2);
 const SHARD: ShardId = ShardId(0);
 const CHUNK: ChunkId = ChunkId(7);
 const WAL_FILE_BYTES: usize = 64 << 10;
-/// A step that begins a new batch of the log.
+/// Marks a record that begins a new batch of the log.
 const BATCH_BIT: u8 = 0x80;
 
-/// Opens a shard whose log the bytes are, and flushes what it found. Byte 0: whether they are the file behind its
-/// header, or records: kind (bit 7: the first one of a batch), length (2 bytes, little endian), payload.
+/// Opens a shard whose log consists of the bytes, and flushes what it found. If byte 0 is even, the rest is the log
+/// file after its header. Otherwise the rest is records: kind (bit 7: the first one of a batch), length (2 bytes,
+/// little endian), payload.
 #[doc(hidden)]
 pub fn log_arbitrary(bytes: &[u8]) {
     let Some((form, bytes)) = bytes.split_first() else { return };
@@ -33,15 +34,15 @@ pub fn log_arbitrary(bytes: &[u8]) {
     open_and_flush(&layout::wal_directory(&directory()).join(layout::wal_name(1)), &file, None);
 }
 
-/// Opens a shard with a chunk whose manifest the bytes are, and flushes what it found. Byte 0: the format version of
-/// which they are the payload, 0 for the whole file.
+/// Opens a shard with a chunk whose manifest consists of the bytes, and flushes what it found. Byte 0 is the format
+/// version whose payload follows, or 0 if the whole file follows.
 #[doc(hidden)]
 pub fn manifest_arbitrary(bytes: &[u8]) {
     let Some((version, bytes)) = bytes.split_first() else { return };
     let owner = ManifestOwner { cluster: CLUSTER, node: NODE, chunk: CHUNK };
-    let file = match version % 3 {
+    let file = match u32::from(*version) % (manifest::MANIFEST_FORMAT_VERSION + 1) {
         0 => bytes.to_vec(),
-        version => manifest::frame(owner, u32::from(version), bytes),
+        version => manifest::frame(owner, version, bytes),
     };
     let log = records(&[]);
     let owner = Owner { cluster: CLUSTER, node: NODE, shard: SHARD };
@@ -53,7 +54,7 @@ fn directory() -> PathBuf {
     PathBuf::from("/data/shard0")
 }
 
-/// Batches of the records in the bytes, one behind the other as in a log file.
+/// Batches of the records in the bytes, one after another as in a log file.
 fn records(bytes: &[u8]) -> Vec<u8> {
     let start = Part { kind: KIND_START, head: 0u64.to_le_bytes().to_vec(), rows: Bytes::new() };
     let (mut file, mut parts, mut left) = (Vec::new(), vec![start], bytes);
@@ -62,7 +63,7 @@ fn records(bytes: &[u8]) -> Vec<u8> {
         if kind & BATCH_BIT != 0 {
             push_batch(&mut file, &std::mem::take(&mut parts));
         }
-        // 0 is no kind of a frame.
+        // No frame has kind 0.
         let kind = (kind & !BATCH_BIT).max(1);
         parts.push(Part { kind, head: rest[..length].to_vec(), rows: Bytes::new() });
         left = &rest[length..];
@@ -78,7 +79,7 @@ fn push_batch(file: &mut Vec<u8>, parts: &[Part]) {
     }
 }
 
-/// Nothing may come of it but a shard or an error.
+/// Opens and flushes a shard: the result must be a shard or an error.
 fn open_and_flush(path: &Path, file: &[u8], log: Option<&[u8]>) {
     simulate(1, async {
         let disk = SimulatedDisk::new(1);

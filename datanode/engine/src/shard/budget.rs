@@ -1,4 +1,6 @@
-//! Memory of a shard's scans together. Who finds none left waits, and is refused when that takes too long.
+//! Memory budget of all scans of a shard. A scan that finds too little free memory waits, and is refused when that
+//! takes too long. Scans whose results nobody reads are counted apart ([`super::unread`]), so that no scan waits for a
+//! client that does not read.
 
 use std::cell::Cell;
 use std::rc::Rc;
@@ -7,9 +9,10 @@ use std::time::Duration;
 use meridian_proto::Refusal;
 
 use super::flush::wait_at_most;
+use super::unread::{Unread, UnreadScans};
 use crate::pace::{Signal, executor};
 
-/// Scans that wait for memory, at most; more are refused at once.
+/// Most scans that may wait for memory; further ones are refused at once.
 const WAITING_MAX: usize = 1024;
 
 pub struct ScanBudget {
@@ -18,66 +21,128 @@ pub struct ScanBudget {
     taken: Cell<usize>,
     waiting: Cell<usize>,
     freed: Signal,
+    pub(super) unread: UnreadScans,
 }
 
-/// Memory that a scan has; given back when dropped.
-pub struct Permit {
+/// Memory of one scan.
+pub struct ScanMemory {
     budget: Rc<ScanBudget>,
+    bytes: Cell<usize>,
+    /// Number of this scan among the unread ones, while it is unread.
+    unread: Cell<Option<u64>>,
+}
+
+/// A part of a scan's memory; returned to the budget when dropped.
+pub struct Permit {
+    memory: Rc<ScanMemory>,
     bytes: usize,
 }
 
 impl ScanBudget {
     pub fn new(bytes_max: usize, wait: Duration) -> Rc<Self> {
-        let (taken, waiting) = (Cell::new(0), Cell::new(0));
-        Rc::new(Self { bytes_max, wait, taken, waiting, freed: Signal::default() })
+        let (taken, waiting, unread) = (Cell::new(0), Cell::new(0), UnreadScans::new(bytes_max));
+        Rc::new(Self { bytes_max, wait, taken, waiting, freed: Signal::default(), unread })
     }
 
-    /// Bytes that scans have.
+    /// Bytes used by scans, unread ones included.
     pub fn bytes(&self) -> usize {
-        self.taken.get()
+        self.taken.get() + self.unread.bytes()
     }
 
-    /// Bytes that nobody has.
+    /// Free bytes of the budget.
     pub fn bytes_left(&self) -> usize {
         self.bytes_max.saturating_sub(self.taken.get())
     }
 
-    /// Waits for so many bytes. More than there are at all are given to one that is alone.
-    pub async fn take(self: &Rc<Self>, bytes: usize) -> Result<Permit, Refusal> {
-        let fits = || self.taken.get() == 0 || self.taken.get() + bytes <= self.bytes_max;
-        if !fits() {
-            if self.waiting.get() >= WAITING_MAX {
-                let reason = format!("{WAITING_MAX} scans wait for memory of the shard; run fewer queries at once");
-                return Err(Refusal::Overloaded(reason));
+    fn fits(&self, bytes: usize) -> bool {
+        self.taken.get() == 0 || self.taken.get() + bytes <= self.bytes_max
+    }
+
+    /// Waits until `bytes` are free. A request larger than the whole budget is granted when no other scan holds any.
+    async fn wait_for(&self, bytes: usize) -> Result<(), Refusal> {
+        if self.fits(bytes) {
+            return Ok(());
+        }
+        if self.waiting.get() >= WAITING_MAX {
+            let reason = format!("{WAITING_MAX} scans wait for memory of the shard; run fewer queries at once");
+            return Err(Refusal::Overloaded(reason));
+        }
+        self.waiting.set(self.waiting.get() + 1);
+        let _waiting = Waiting(&self.waiting);
+        let deadline = executor::now() + self.wait;
+        loop {
+            let freed = self.freed.next();
+            if self.fits(bytes) {
+                return Ok(());
             }
-            self.waiting.set(self.waiting.get() + 1);
-            let _waiting = Waiting(&self.waiting);
-            let deadline = executor::now() + self.wait;
-            loop {
-                let freed = self.freed.next();
-                if fits() {
-                    break;
-                }
-                let left = deadline.saturating_duration_since(executor::now());
-                if left.is_zero() || !wait_at_most(freed, left).await && !fits() {
-                    let reason =
-                        "scans of the shard have no memory left; run fewer queries at once, or give scans more";
-                    return Err(Refusal::Memory(reason.to_owned()));
-                }
+            let left = deadline.saturating_duration_since(executor::now());
+            if left.is_zero() || !wait_at_most(freed, left).await && !self.fits(bytes) {
+                let reason = "scans of the shard have no memory left; run fewer queries at once, or give scans more";
+                return Err(Refusal::Memory(reason.to_owned()));
             }
         }
-        self.taken.set(self.taken.get() + bytes);
-        Ok(Permit { budget: Rc::clone(self), bytes })
+    }
+
+    fn change(&self, less: usize, more: usize) {
+        self.taken.set(self.taken.get() - less + more);
+        self.freed.raise();
+    }
+}
+
+impl ScanMemory {
+    pub(super) fn new(budget: &Rc<ScanBudget>) -> Rc<Self> {
+        Rc::new(Self { budget: Rc::clone(budget), bytes: Cell::new(0), unread: Cell::new(None) })
+    }
+
+    /// Free bytes of the shard's budget.
+    pub(super) fn bytes_left(&self) -> usize {
+        self.budget.bytes_left()
+    }
+
+    /// Reserves `bytes`, and waits for them if needed.
+    pub(super) async fn take(self: &Rc<Self>, bytes: usize) -> Result<Permit, Refusal> {
+        // An unread scan finishes what it has begun without a wait; its memory is not part of the common budget.
+        if self.unread.get().is_none() {
+            self.budget.wait_for(bytes).await?;
+        }
+        self.change(0, bytes);
+        Ok(Permit { memory: Rc::clone(self), bytes })
+    }
+
+    /// Notes that nobody reads the results, of which `result_bytes` are buffered. Until the returned value is dropped,
+    /// the scan's memory does not count against other scans.
+    #[must_use]
+    pub fn begin_unread(self: &Rc<Self>, result_bytes: usize) -> Unread {
+        let number = self.budget.unread.add(self.bytes.get() + result_bytes);
+        self.unread.set(Some(number));
+        self.budget.change(self.bytes.get(), 0);
+        Unread { memory: Rc::clone(self), number }
+    }
+
+    pub(super) fn end_unread(&self, number: u64) {
+        self.budget.unread.remove(number);
+        self.unread.set(None);
+        self.budget.change(0, self.bytes.get());
+    }
+
+    pub(super) fn unread_scans(&self) -> &UnreadScans {
+        &self.budget.unread
+    }
+
+    fn change(&self, less: usize, more: usize) {
+        self.bytes.set(self.bytes.get() - less + more);
+        match self.unread.get() {
+            Some(number) => self.budget.unread.change(number, less, more),
+            None => self.budget.change(less, more),
+        }
     }
 }
 
 impl Permit {
-    /// What it turned out to be.
+    /// Replaces an estimated size by the real one.
     pub fn set(&mut self, bytes: usize) {
-        let taken = &self.budget.taken;
-        taken.set(taken.get() - self.bytes + bytes);
+        self.memory.change(self.bytes, bytes);
         self.bytes = bytes;
-        self.budget.freed.raise();
     }
 }
 
@@ -101,14 +166,19 @@ mod tests {
     use super::*;
     use crate::pace::executor::{Queue, simulate};
 
+    /// Memory for one more scan.
+    async fn take(budget: &Rc<ScanBudget>, bytes: usize) -> Result<Permit, Refusal> {
+        ScanMemory::new(budget).take(bytes).await
+    }
+
     #[test]
     fn who_finds_no_memory_waits_until_it_is_given_back() {
         simulate(1, async {
             let budget = ScanBudget::new(100, Duration::from_secs(5));
-            let first = budget.take(80).await.unwrap();
+            let first = take(&budget, 80).await.unwrap();
             let (waiting, start) = (Rc::clone(&budget), executor::now());
             let second = Queue::Simulated.spawn(async move {
-                let permit = waiting.take(50).await.unwrap();
+                let permit = take(&waiting, 50).await.unwrap();
                 (permit.bytes, executor::now() - start)
             });
             executor::sleep(Duration::from_secs(2)).await;
@@ -122,13 +192,32 @@ mod tests {
     fn who_waits_too_long_is_refused_with_53200_and_too_many_at_once_with_53300() {
         simulate(2, async {
             let budget = ScanBudget::new(100, Duration::from_secs(5));
-            let mut all = budget.take(1000).await.unwrap();
-            let refused = budget.take(1).await.err().unwrap();
+            let mut all = take(&budget, 1000).await.unwrap();
+            let refused = take(&budget, 1).await.err().unwrap();
             assert_eq!(refused.sqlstate(), "53200");
             budget.waiting.set(WAITING_MAX);
-            assert_eq!(budget.take(1).await.err().unwrap().sqlstate(), "53300");
+            assert_eq!(take(&budget, 1).await.err().unwrap().sqlstate(), "53300");
             all.set(99);
-            assert!(budget.take(1).await.is_ok());
+            assert!(take(&budget, 1).await.is_ok());
+        });
+    }
+
+    #[test]
+    fn nobody_waits_for_the_memory_of_a_scan_that_is_not_read() {
+        simulate(3, async {
+            let budget = ScanBudget::new(100, Duration::from_secs(5));
+            let memory = ScanMemory::new(&budget);
+            let permit = memory.take(90).await.unwrap();
+            let unread = memory.begin_unread(7);
+            assert_eq!((budget.bytes(), budget.bytes_left()), (97, 100));
+            let more = memory.take(20).await.unwrap();
+            let other = take(&budget, 100).await.unwrap();
+            assert_eq!((budget.bytes(), budget.bytes_left()), (217, 0));
+            drop(more);
+            drop(unread);
+            assert_eq!(budget.taken.get(), 190, "it is read again, and waits for nobody");
+            drop((permit, other));
+            assert_eq!(budget.bytes(), 0);
         });
     }
 }

@@ -1,5 +1,5 @@
-//! A chunk on its shard: the core, its rows in memory and the list of its live segments. Changed only between two awaits,
-//! and only by records that are synced.
+//! A chunk on its shard: the replica's core, the rows in memory and the list of live segments. The state changes only
+//! between two awaits, and only by records that are synced.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,10 +17,13 @@ use meridian_proto::{
     ChunkId, ClusterId, CommandId, Lsn, Refusal, SchemaVersion, SegmentId, TableId, TransactionId, Ts,
 };
 
+use super::due::Due;
+use super::hidden::{ChunkDeletions, Hits};
 use super::open::OpenSegments;
+use crate::deletion::{DeletedRows, Deletion, Deletions};
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
-use crate::manifest::{CompressionV2, ManifestV2, RunV1, SegmentV2, store_state};
+use crate::manifest::{CompressionV2, ManifestV3, RunV1, SegmentV2, store_state};
 use crate::memtable::{Frozen, Memtable};
 use crate::pace::{Signal, executor};
 use crate::record::{SpecBody, Standing};
@@ -34,34 +37,33 @@ pub struct Chunk<D: Disk> {
     pub id: ChunkId,
     pub directory: PathBuf,
     pub state: RefCell<ChunkState<D>>,
-    /// Raised when records were synced or given up.
+    /// Raised when records were synced, or dropped because they could not be written.
     pub progress: Signal,
-    /// Held while the chunk is opened or removed.
+    /// Locked while the chunk is opened or removed.
     pub opening: Mutex<()>,
-    /// Held while segments are rewritten, or the chunk is removed. Taken before `flushing`.
+    /// Locked while segments are rewritten, or the chunk is removed. Locked before `flushing`.
     pub rewriting: Mutex<()>,
-    /// Held while the chunk's manifest is replaced, as by a flush, or the chunk is removed.
+    /// Locked while the chunk's manifest is replaced, for example by a flush, or the chunk is removed.
     pub flushing: Mutex<()>,
-    /// The chunk is about to go: a rewrite gives way.
+    /// Whether the chunk has a manifest on disk. The manifest stays until the chunk is removed.
+    pub has_manifest: Cell<bool>,
+    /// Whether the table is dropped. The chunk then accepts no rows and only tells how transactions ended.
+    pub is_retired: Cell<bool>,
+    /// Whether the chunk is about to be removed, so that a running rewrite must stop.
     pub is_leaving: Cell<bool>,
-    /// Segments came since compaction last found nothing to do here.
-    pub is_compaction_due: Cell<bool>,
-    /// A failed rewrite is not tried again before.
+    /// Earliest retry of a failed rewrite.
     pub rewrite_after: Cell<Option<Instant>>,
     pub leftovers: Rc<Leftovers>,
 }
 
-/// Files that no manifest names and no reader has any more, to be removed.
+/// Files to delete: no manifest names them and no reader uses them.
 pub struct Leftovers {
+    chunk: ChunkId,
     segments: RefCell<Vec<SegmentId>>,
-    left: Rc<Signal>,
+    due: Rc<Due>,
 }
 
 impl Leftovers {
-    pub fn is_any(&self) -> bool {
-        !self.segments.borrow().is_empty()
-    }
-
     pub fn take(&self) -> Vec<SegmentId> {
         self.segments.take()
     }
@@ -71,35 +73,43 @@ pub struct ChunkState<D: Disk> {
     pub replica: Replica,
     pub table: TableId,
     pub sort: SortKey,
-    /// Every version that rows in the log may have.
+    /// Schema versions that rows in the log may have.
     pub schemas: BTreeMap<SchemaVersion, Arc<TableSchema>>,
-    /// As of the synced records; rows in memory have it.
+    /// Schema as of the synced records; rows in memory have it.
     pub schema: Arc<TableSchema>,
-    /// As of the appended records; rows that arrive have it.
+    /// Schema as of the appended records; arriving rows have it.
     pub arriving: Arc<TableSchema>,
     pub arriving_arrow: SchemaRef,
     pub memtable: Memtable,
     pub frozen: Option<Frozen>,
     pub segments: Vec<Rc<LiveSegment<D::File>>>,
     pub segment_next: SegmentId,
-    /// How the chunk is compressed, if it is.
+    /// Settings of the compression, if the chunk is compressed.
     pub compression: Option<CompressionV2>,
-    /// Snapshots below cannot be read (R24): versions up to here are not told apart in some segment.
+    /// Least snapshot that can be read (R24). Some segment no longer tells commit timestamps up to this one apart.
     pub history_upto: Ts,
-    /// Dropped from the list; the files go once no manifest names them.
+    /// Deletions whose rows are still in memory or in segments, numbered in order of arrival.
+    pub deletions: Vec<(u64, Rc<Deletion>)>,
+    deletion_next: u64,
+    /// A moment, and the number of the last deletion then. Once the history has passed since that moment, the rows of
+    /// all deletions up to that number can be purged.
+    pub purge_mark: Option<(Instant, u64)>,
+    /// Deletions of records that are appended but not synced yet.
+    pub arriving_deletions: Vec<Rc<Deletion>>,
+    /// Segments removed from the list, whose files are deleted once no manifest names them.
     pub garbage: Vec<Rc<LiveSegment<D::File>>>,
-    /// Log files with records that no manifest holds, and those that the manifest being written will hold.
+    /// Log files with records that no manifest covers. The manifest being written will cover those in `pins_flushing`.
     pub pins: BTreeSet<u64>,
     pub pins_flushing: BTreeSet<u64>,
-    /// When the oldest row in memory came.
+    /// Arrival time of the oldest row in memory.
     pub oldest_row: Option<Instant>,
-    /// Since when runs are decided of which the manifest does not know it.
+    /// Time of the first decision about a run that the manifest does not know yet.
     pub decided_since: Option<Instant>,
     /// Whether the record that describes the chunk is synced.
     pub is_durable: bool,
-    /// Takes nothing more.
+    /// Whether the chunk is being removed and accepts no more requests.
     pub is_removing: bool,
-    /// How often pending records were given up, and why the last time.
+    /// Number of times that pending records were dropped, with the last reason.
     pub given_up: (u64, Option<Refusal>),
 }
 
@@ -109,21 +119,24 @@ pub struct LiveSegment<F: DiskFile> {
     pub run: Option<(TransactionId, CommandId)>,
     /// Commit timestamp of a run, once it is decided.
     pub commit: Cell<Option<Ts>>,
-    /// Whether the manifest knows all its rows to be committed (R8): a rewrite takes nothing else.
+    /// Whether the manifest knows all rows to be committed (R8). A rewrite takes no other segment.
     pub is_settled: Cell<bool>,
     pub is_compressed: Cell<bool>,
-    /// Where the file is reported when the last reader is done with it; `None` while a manifest may name it.
+    /// List to which the file is added after its last reader, to be deleted; `None` while a manifest may name the file.
     leftovers: RefCell<Option<Rc<Leftovers>>>,
     reader: RefCell<Option<Rc<SegmentReader<F>>>>,
-    /// Its pages in the shard's cache, which stay when the file is closed.
+    /// Cached pages of the file, which stay when it is closed.
     pages: RefCell<Option<Rc<FilePages>>>,
-    /// Its entry among the open segments.
+    /// Number of the last use, by which the open segments are sorted.
     pub last_use: Cell<Option<u64>>,
+    /// Rows of the segment that deletions hit.
+    pub hits: Hits,
 }
 
 impl<D: Disk> Chunk<D> {
-    /// `left` is raised when a file can be removed.
-    pub fn new(id: ChunkId, directory: PathBuf, state: ChunkState<D>, left: &Rc<Signal>) -> Rc<Self> {
+    /// `due` learns of the chunk's compactions and of its files that can be deleted.
+    pub fn new(id: ChunkId, directory: PathBuf, state: ChunkState<D>, due: &Rc<Due>) -> Rc<Self> {
+        due.note_compaction(id, true);
         Rc::new(Self {
             id,
             directory,
@@ -132,14 +145,25 @@ impl<D: Disk> Chunk<D> {
             opening: Mutex::new(()),
             rewriting: Mutex::new(()),
             flushing: Mutex::new(()),
+            has_manifest: Cell::new(false),
+            is_retired: Cell::new(false),
             is_leaving: Cell::new(false),
-            is_compaction_due: Cell::new(true),
             rewrite_after: Cell::new(None),
-            leftovers: Rc::new(Leftovers { segments: RefCell::default(), left: Rc::clone(left) }),
+            leftovers: Rc::new(Leftovers { chunk: id, segments: RefCell::default(), due: Rc::clone(due) }),
         })
     }
 
-    /// Waits until the position is synced, or given up.
+    /// Explains a failed read: files that were deleted with their table are no damage.
+    pub fn explain(&self, refusal: Refusal) -> Refusal {
+        match refusal {
+            Refusal::Corruption(_) if self.is_leaving.get() => {
+                Refusal::Conflict("the table was dropped while it was read".to_owned())
+            }
+            refusal => refusal,
+        }
+    }
+
+    /// Waits until the position is synced. Fails when pending records are dropped meanwhile.
     pub async fn wait_synced(&self, lsn: Lsn) -> Result<(), Refusal> {
         let given_up = self.state.borrow().given_up.0;
         loop {
@@ -160,7 +184,7 @@ impl<D: Disk> Chunk<D> {
 }
 
 impl<D: Disk> ChunkState<D> {
-    /// A chunk that was never here before.
+    /// A chunk that is new on this shard.
     pub fn fresh(chunk: ChunkId, spec: &SpecBody) -> Self {
         let schema = Arc::new(spec.schema.clone());
         Self {
@@ -177,6 +201,10 @@ impl<D: Disk> ChunkState<D> {
             segment_next: SegmentId(1),
             compression: None,
             history_upto: Ts(0),
+            deletions: Vec::new(),
+            deletion_next: 1,
+            purge_mark: None,
+            arriving_deletions: Vec::new(),
             garbage: Vec::new(),
             pins: BTreeSet::new(),
             pins_flushing: BTreeSet::new(),
@@ -189,7 +217,7 @@ impl<D: Disk> ChunkState<D> {
     }
 
     /// A chunk as its manifest describes it; `None` when a type in it is unknown.
-    pub fn restore(chunk: ChunkId, manifest: &ManifestV2) -> Option<Self> {
+    pub fn restore(chunk: ChunkId, manifest: &ManifestV3) -> Option<Self> {
         let schemas = manifest.schemas.iter().map(SchemaV1::schema).collect::<Option<Vec<_>>>()?;
         let spec =
             SpecBody { table: TableId(manifest.table), schema: schemas.last()?.clone(), sort: manifest.sort.sort() };
@@ -200,18 +228,19 @@ impl<D: Disk> ChunkState<D> {
         state.segment_next = SegmentId(manifest.segment_next);
         state.compression = manifest.compression.clone();
         state.history_upto = Ts(manifest.history_upto);
+        state.deletions = (1..).zip(manifest.deletions.iter().map(|stored| Rc::new(stored.restore()))).collect();
         state.is_durable = true;
         Some(state)
     }
 
-    /// Rows that arrive from now on have this schema.
+    /// Sets the schema of rows that arrive from now on.
     pub fn expect_schema(&mut self, schema: Arc<TableSchema>) {
         self.arriving_arrow = schema.arrow();
         self.replica.set_schema_version(schema.version);
         self.arriving = schema;
     }
 
-    /// The description is durable: rows in memory take its schema.
+    /// Applies a description that is durable: rows in memory are converted to its schema.
     pub fn apply_spec(&mut self, spec: &SpecBody) -> Result<(), ArrowError> {
         self.is_durable = true;
         let schema = Arc::new(spec.schema.clone());
@@ -228,11 +257,15 @@ impl<D: Disk> ChunkState<D> {
         Ok(())
     }
 
-    /// Lets an effect of a synced record come into force; `rows` are those of the record, with their memory.
+    /// Applies an effect of a synced record; `rows` are the rows of that record, with their memory.
     pub fn apply(&mut self, effect: Effect, rows: Option<(RecordBatch, usize)>) -> Result<(), ArrowError> {
         match effect {
-            Effect::Enter { transaction, command, standing, .. } => {
-                let Some((batch, bytes)) = rows else { return Ok(()) };
+            Effect::Enter { transaction, command, standing, deleted, .. } => {
+                if let Some((snapshot, rows)) = deleted {
+                    self.oldest_row.get_or_insert_with(executor::now);
+                    self.enter_deletion(transaction, command, snapshot, rows, standing);
+                }
+                let Some((batch, bytes)) = rows.filter(|(batch, _)| batch.num_rows() > 0) else { return Ok(()) };
                 self.oldest_row.get_or_insert_with(executor::now);
                 match standing {
                     Standing::Committed(commit) => self.memtable.insert(batch, commit, bytes),
@@ -240,16 +273,71 @@ impl<D: Disk> ChunkState<D> {
                 }
             }
             Effect::Commit { transaction, commit } => {
-                self.memtable.commit(transaction, commit);
+                let own =
+                    self.deletions.iter().map(|(_, deletion)| deletion).filter(|of| of.transaction == transaction);
+                let own = own.inspect(|deletion| deletion.set_commit(commit)).cloned().collect();
+                let own = Deletions { seen: own, schema: &self.schema, time: self.sort.time };
+                self.memtable.commit(transaction, commit, &own)?;
                 self.settle(transaction, Outcome::Committed(commit));
                 Ok(())
             }
+            Effect::Undo { transaction, from } => {
+                self.take_back(transaction, from);
+                Ok(())
+            }
             Effect::Discard { transaction } => {
+                self.deletions.retain(|(_, deletion)| deletion.transaction != transaction);
                 self.memtable.discard(transaction);
                 self.settle(transaction, Outcome::Aborted);
                 Ok(())
             }
         }
+    }
+
+    fn enter_deletion(
+        &mut self,
+        transaction: TransactionId,
+        command: CommandId,
+        snapshot: Ts,
+        rows: Arc<DeletedRows>,
+        standing: Standing,
+    ) {
+        let commit = match standing {
+            Standing::Committed(commit) => Some(commit),
+            Standing::Staged { .. } => None,
+        };
+        self.arriving_deletions.retain(|arriving| !Arc::ptr_eq(&arriving.rows, &rows));
+        let number = self.deletions.last().map_or(1, |(number, _)| number + 1).max(self.deletion_next);
+        self.deletion_next = number + 1;
+        self.deletions.push((number, Rc::new(Deletion::new(transaction, command, snapshot, rows, commit))));
+    }
+
+    /// R20: whether another transaction deletes, or has deleted since the snapshot, one of these rows.
+    pub fn conflicts(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> bool {
+        let known = self.deletions.iter().map(|(_, deletion)| deletion).chain(&self.arriving_deletions);
+        known.into_iter().any(|deletion| deletion.conflicts(transaction, snapshot, rows))
+    }
+
+    /// Refuses a deletion whose snapshot is so old that later changes of its rows may be forgotten.
+    pub fn check_deletion(&self, snapshot: Ts) -> Result<(), Refusal> {
+        if snapshot >= self.history_upto {
+            return Ok(());
+        }
+        Err(Refusal::Conflict(format!("what changed since snapshot {snapshot} is not known any more")))
+    }
+
+    /// The current deletions, for a reader of segments.
+    pub fn chunk_deletions(&self) -> ChunkDeletions {
+        if self.deletions.is_empty() {
+            return ChunkDeletions::default();
+        }
+        ChunkDeletions { all: self.deletions.as_slice().into(), time: self.sort.time }
+    }
+
+    /// The deletions that a reader sees, to filter rows in memory.
+    pub fn seen_deletions<'a>(&'a self, view: &View) -> Deletions<'a> {
+        let seen = self.deletions.iter().map(|(_, deletion)| deletion).filter(|deletion| deletion.is_seen(view));
+        Deletions { seen: seen.cloned().collect(), schema: &self.schema, time: self.sort.time }
     }
 
     fn settle(&mut self, transaction: TransactionId, outcome: Outcome) {
@@ -281,24 +369,25 @@ impl<D: Disk> ChunkState<D> {
         self.decided_since.get_or_insert_with(executor::now);
     }
 
-    /// Nothing waits for a flush.
+    /// Whether the chunk has nothing to flush.
     pub fn is_at_rest(&self) -> bool {
         self.memtable.is_empty() && self.decided_since.is_none()
     }
 
-    /// Gives up what is pending: nothing of it is in the log.
+    /// Drops all pending records, none of which is in the log.
     pub fn give_up(&mut self, refusal: &Refusal) {
         self.replica.forget_pending();
+        self.arriving_deletions.clear();
         let synced = Arc::clone(&self.schema);
         self.expect_schema(synced);
         self.given_up = (self.given_up.0 + 1, Some(refusal.clone()));
     }
 
-    /// The manifest as of the synced records, without what is in memory.
-    pub fn manifest(&self) -> ManifestV2 {
+    /// The manifest as of the synced records, without the rows in memory.
+    pub fn manifest(&self) -> ManifestV3 {
         let state = self.replica.state();
-        let (low_waters, transactions) = store_state(state);
-        ManifestV2 {
+        let (settled, transactions) = store_state(state);
+        ManifestV3 {
             table: self.table.0,
             schemas: self.schemas.values().map(|schema| SchemaV1::from(schema.as_ref())).collect(),
             sort: (&self.sort).into(),
@@ -306,14 +395,15 @@ impl<D: Disk> ChunkState<D> {
             flushed_upto: state.synced.0,
             segment_next: self.segment_next.0,
             segments: self.segments.iter().map(|segment| segment.store()).collect(),
-            low_waters,
+            settled,
             transactions,
             compression: self.compression.clone(),
             history_upto: self.history_upto.0,
+            deletions: self.deletions.iter().map(|(_, deletion)| deletion.as_ref().into()).collect(),
         }
     }
 
-    /// R24: below the horizon, versions may be gone.
+    /// R24: refuses snapshots below the horizon, since row versions that they need may be gone.
     pub fn check_history(&self, snapshot: Ts, horizon: Ts) -> Result<(), Refusal> {
         let horizon = horizon.max(self.history_upto);
         if snapshot >= horizon {
@@ -322,7 +412,7 @@ impl<D: Disk> ChunkState<D> {
         Err(Refusal::Snapshot { snapshot, reason: format!("the history before {horizon} is not kept any more") })
     }
 
-    /// A number that no segment of the chunk ever had.
+    /// Takes a number that no segment of the chunk ever had.
     pub fn take_segment(&mut self) -> SegmentId {
         let segment = self.segment_next;
         self.segment_next = SegmentId(segment.0 + 1);
@@ -334,7 +424,7 @@ impl<D: Disk> ChunkState<D> {
         self.memtable.bytes() + self.frozen.as_ref().map_or(0, Frozen::bytes)
     }
 
-    /// The oldest log file that holds a record which no manifest holds.
+    /// The oldest log file with a record that no manifest covers.
     pub fn oldest_pin(&self) -> Option<u64> {
         self.pins.first().into_iter().chain(self.pins_flushing.first()).min().copied()
     }
@@ -355,21 +445,22 @@ impl<F: DiskFile> LiveSegment<F> {
             reader: RefCell::new(None),
             pages: RefCell::new(None),
             last_use: Cell::new(None),
+            hits: Hits::default(),
         }
     }
 
-    /// No manifest names the file any more: it goes when the last reader is done.
+    /// Has the file deleted after its last reader, since no manifest names it any more.
     pub fn leave(&self, leftovers: &Rc<Leftovers>) {
         *self.leftovers.borrow_mut() = Some(Rc::clone(leftovers));
     }
 
-    /// As a manifest names it.
+    /// The segment's entry in a manifest.
     pub fn store(&self) -> SegmentV2 {
         let run = self.stored.run.as_ref().map(|run| RunV1 { commit: self.commit.get().map(|c| c.0), ..run.clone() });
         SegmentV2 { run, is_compressed: self.is_compressed.get(), ..self.stored.clone() }
     }
 
-    /// Whether any of its rows can be seen, without looking into it.
+    /// Whether a reader may see any of the rows, judged without opening the file.
     pub fn may_be_seen(&self, view: &View) -> bool {
         match self.run {
             Some((transaction, command)) => {
@@ -380,7 +471,7 @@ impl<F: DiskFile> LiveSegment<F> {
         }
     }
 
-    /// Opens the file at its first use.
+    /// The reader of the file, which is opened at its first use.
     pub async fn reader<D: Disk<File = F>>(
         self: &Rc<Self>,
         disk: &D,
@@ -403,7 +494,7 @@ impl<F: DiskFile> LiveSegment<F> {
         Ok(reader)
     }
 
-    /// Lets go of the open file; who reads it keeps it until done.
+    /// Closes the file. Readers that still use it keep it open until they are done.
     pub fn close(&self) {
         self.last_use.set(None);
         self.reader.take();
@@ -419,7 +510,7 @@ impl<F: DiskFile> Drop for LiveSegment<F> {
     fn drop(&mut self) {
         if let Some(leftovers) = self.leftovers.take() {
             leftovers.segments.borrow_mut().push(self.stored.id());
-            leftovers.left.raise();
+            leftovers.due.note_leftovers(leftovers.chunk);
         }
     }
 }

@@ -1,4 +1,4 @@
-//! The commit loop: takes everything that waits, writes it as one batch, lets it come into force, answers.
+//! The commit loop: writes all waiting records as one batch, applies them and answers.
 
 use std::rc::Rc;
 
@@ -11,23 +11,23 @@ use super::chunk::Chunk;
 use super::{Inner, inner};
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::record::{Body, LogRecord};
+use crate::record::{Body, LogRecord, RowsBody, Standing};
 use crate::wal::WalEntry;
 
-/// Bytes of one batch, about. 8 MiB take 5-8 ms to write: what the next batch then waits.
+/// Size of one batch, about. A batch of 8 MiB takes 5-8 ms to write, and the next one waits for it.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 
 /// A record on its way into the log.
 pub struct Queued<D: Disk> {
     pub chunk: Rc<Chunk<D>>,
     pub entry: WalEntry,
-    /// Decoded rows, and the memory that they are counted with.
+    /// Decoded rows, and the memory that they count for.
     pub rows: Option<(RecordBatch, usize)>,
     pub done: oneshot::Sender<Result<(), Refusal>>,
 }
 
 impl<D: Disk> Inner<D> {
-    /// Puts a record into the queue. Must follow the append in the core without a yield.
+    /// Queues a record. Must follow the append in the core without a yield.
     pub fn enqueue(
         &self,
         chunk: &Rc<Chunk<D>>,
@@ -40,7 +40,7 @@ impl<D: Disk> Inner<D> {
             None => (bytes::Bytes::new(), None),
         };
         if self.fatal.borrow().is_some() {
-            // The loop has ended; the sender goes unused and the receiver learns it.
+            // The commit loop has ended. The receiver notices that its sender was dropped.
             return receiver;
         }
         self.queued_bytes.set(self.queued_bytes.get() + rows.as_ref().map_or(0, |(_, memory)| *memory));
@@ -70,7 +70,7 @@ impl<D: Disk> Inner<D> {
             }
             let entries: Vec<WalEntry> = batch.iter().map(|queued| queued.entry.clone()).collect();
             if self.is_read_only() && !self.wal.has_room(&entries) {
-                // Not tried on the disk: filling a file with zeros until there is no space takes long.
+                // Refused without a try: filling a new file with zeros until the disk is full takes long.
                 self.give_up(batch, &inner::read_only());
                 continue;
             }
@@ -118,11 +118,13 @@ impl<D: Disk> Inner<D> {
         queue.drain(..count).collect()
     }
 
-    /// The records are durable: they count from here on.
+    /// Applies records that are durable now.
     fn come_into_force(&self, batch: Vec<Queued<D>>, sequence: u64) -> Result<(), EngineError> {
         self.is_marked.set(false);
         for queued in batch {
             let chunk = Rc::clone(&queued.chunk);
+            let is_stage =
+                matches!(&queued.entry.record.body, Body::Rows(RowsBody { standing: Standing::Staged { .. }, .. }));
             self.release_queued(&queued);
             let counted = self.counting(&chunk, |state| {
                 state.pins.insert(sequence);
@@ -130,7 +132,7 @@ impl<D: Disk> Inner<D> {
                 match &queued.entry.record.body {
                     Body::Spec(spec) => state.apply_spec(spec),
                     Body::Epoch | Body::Removed => Ok(()),
-                    Body::Rows(_) | Body::Decision(_) | Body::Resolve { .. } => {
+                    Body::Rows(_) | Body::Decision(_) | Body::Resolve { .. } | Body::Undo { .. } => {
                         let mut rows = queued.rows;
                         let effects = state.replica.synced_next();
                         effects.into_iter().try_for_each(|effect| state.apply(effect, rows.take()))
@@ -138,15 +140,21 @@ impl<D: Disk> Inner<D> {
                 }
             });
             counted.map_err(|error| EngineError::Rows(error.to_string()))?;
+            if !chunk.state.borrow().deletions.is_empty() {
+                self.compaction_wanted.note_deletions(chunk.id);
+            }
+            if is_stage {
+                self.staged_chunks.borrow_mut().insert(chunk.id);
+            }
             chunk.progress.raise();
-            // Whoever asked may be gone.
+            // The send fails when the caller is gone.
             let _ = queued.done.send(Ok(()));
         }
         self.flush_if_due();
         Ok(())
     }
 
-    /// None of the batch is in the log, nor what was appended behind it.
+    /// Refuses the batch and everything queued behind it: none of it is in the log.
     fn give_up(&self, batch: Vec<Queued<D>>, refusal: &Refusal) {
         let behind = std::mem::take(&mut *self.queue.borrow_mut());
         let all: Vec<_> = batch.into_iter().chain(behind).collect();
@@ -166,7 +174,7 @@ impl<D: Disk> Inner<D> {
         self.queued_bytes.set(self.queued_bytes.get() - memory);
     }
 
-    /// Ends the shard: nobody knows what the disk holds. Those who wait learn nothing but that the outcome is unknown.
+    /// Ends the shard, since nobody knows what the disk holds. Waiting callers learn only that the outcome is unknown.
     pub fn fail(&self, error: EngineError) {
         error!(shard = %self.options.shard, %error, "the shard cannot go on");
         let unknown = Refusal::OutcomeUnknown(error.to_string());
@@ -180,21 +188,21 @@ impl<D: Disk> Inner<D> {
         self.memory_freed.raise();
     }
 
-    /// Keeps a log file ready, so that a full one costs the writers nothing.
+    /// Keeps a log file ready, so that writers do not wait when the active one is full.
     pub async fn ready_loop(self: Rc<Self>) {
         while !self.is_closing.get() && self.fatal.borrow().is_none() {
             let wanted = self.ready_wanted.next();
             if self.wal.wants_ready()
                 && let Err(error) = self.wal.make_ready().await
             {
-                // Tried again when the next batch is written; a switch before that tells the writers.
+                // Retried after the next batch. If a new file is needed before, the writers get the error.
                 self.note_background(error, "could not make a log file ready");
             }
             wanted.await;
         }
     }
 
-    /// A background task failed: only a failed sync ends the shard.
+    /// Reports the failure of a background task. Only a failed sync ends the shard.
     pub fn note_background(&self, error: EngineError, what: &'static str) {
         if matches!(error, EngineError::Disk(crate::disk::DiskError::SyncFailed { .. })) {
             self.fail(error);

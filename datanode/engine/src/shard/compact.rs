@@ -3,6 +3,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use meridian_proto::ChunkId;
 use tracing::debug;
 
 use super::Inner;
@@ -15,11 +16,11 @@ use crate::error::EngineError;
 use crate::order::RowOrder;
 use crate::pace::executor;
 
-/// A chunk whose rewrite failed is left alone for so long: what failed it, damage or a full disk, does not pass at once.
-const RETRY_AFTER: Duration = Duration::from_secs(60);
+/// Pause before a chunk is retried whose rewrite failed: the cause, damage or a full disk, does not pass at once.
+pub(super) const RETRY_AFTER: Duration = Duration::from_secs(60);
 
 impl<D: Disk> Inner<D> {
-    /// Does what is due, and removes files that readers have left.
+    /// Runs compactions and purges that are due, and deletes files that readers have left.
     pub async fn compact_loop(self: Rc<Self>) {
         while !self.is_closing.get() && self.fatal.borrow().is_none() {
             let wanted = self.compaction_wanted.next();
@@ -32,7 +33,16 @@ impl<D: Disk> Inner<D> {
                 continue;
             }
             let now = executor::now();
-            match self.next_retry(now) {
+            let purge = match self.next_purge(now) {
+                Ok((chunk, upto)) if !self.is_read_only() => {
+                    self.purge_noted(&chunk, upto).await;
+                    continue;
+                }
+                Ok(_) => None,
+                Err(wait) => wait.map(|wait| now + wait),
+            };
+            let retry = self.next_retry(now).into_iter().chain(purge).min();
+            match retry {
                 None => wanted.await,
                 Some(retry) => {
                     wait_at_most(wanted, retry - now).await;
@@ -41,7 +51,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Does all that is due, now; returns the number of jobs.
+    /// Runs all compactions that are due now; returns their number.
     pub async fn compact_all(self: &Rc<Self>) -> Result<usize, EngineError> {
         let mut jobs = 0;
         while let Some(chunk) = self.pick_compaction(executor::now()) {
@@ -51,8 +61,8 @@ impl<D: Disk> Inner<D> {
     }
 
     async fn remove_left(&self) -> Result<(), EngineError> {
-        let chunks: Vec<_> = self.chunks.borrow().values().filter(|chunk| chunk.leftovers.is_any()).cloned().collect();
-        for chunk in chunks {
+        for id in self.compaction_wanted.take_leftovers() {
+            let Ok(chunk) = self.chunk(id) else { continue };
             let _flushing = chunk.flushing.lock().await;
             if !chunk.is_leaving.get() {
                 self.remove_leftovers(&chunk).await?;
@@ -63,39 +73,46 @@ impl<D: Disk> Inner<D> {
 
     fn pick_compaction(&self, now: Instant) -> Option<Rc<Chunk<D>>> {
         if self.is_read_only() {
-            // A rewrite needs space before it gives any back.
+            // A rewrite needs space before it frees any.
             return None;
         }
-        let chunks = self.chunks.borrow();
-        let due = chunks.values().filter(|chunk| {
-            chunk.is_compaction_due.get()
-                && !chunk.is_leaving.get()
-                && chunk.rewrite_after.get().is_none_or(|at| at <= now)
-        });
+        let is_possible =
+            |chunk: &Rc<Chunk<D>>| !chunk.is_leaving.get() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
+        let due = self.chunks_to_compact().into_iter().filter(is_possible);
         // The chunk with the most overlap first: its readers gain the most.
         let picked = due.filter_map(|chunk| {
             let facts = facts(&chunk.state.borrow());
             let job = pick::pick(&facts, self.options.compaction);
             if job.is_none() {
-                chunk.is_compaction_due.set(false);
+                self.compaction_wanted.note_compaction(chunk.id, false);
             }
             job.map(|_| (pick::overlap(&facts), chunk))
         });
-        picked.max_by_key(|(overlap, _)| *overlap).map(|(_, chunk)| Rc::clone(chunk))
+        picked.max_by_key(|(overlap, _)| *overlap).map(|(_, chunk)| chunk)
     }
 
-    /// Whether more segments of the chunk overlap than may, and compaction is going to change that.
+    fn chunks_to_compact(&self) -> Vec<Rc<Chunk<D>>> {
+        let chunk = |id: ChunkId| {
+            let chunk = self.chunk(id);
+            if chunk.is_err() {
+                self.compaction_wanted.note_compaction(id, false);
+            }
+            chunk.ok()
+        };
+        self.compaction_wanted.compactions().into_iter().filter_map(chunk).collect()
+    }
+
+    /// Whether too many segments of the chunk overlap and a compaction is due that will change this.
     pub fn is_compaction_behind(&self, chunk: &Chunk<D>) -> bool {
         let is_possible = !self.is_read_only() && !chunk.is_leaving.get() && chunk.rewrite_after.get().is_none();
         let is_over = || overlap(chunk) > self.options.compaction.overlap_max;
         let is_due = || pick::pick(&facts(&chunk.state.borrow()), self.options.compaction).is_some();
-        is_possible && chunk.is_compaction_due.get() && is_over() && is_due()
+        is_possible && self.compaction_wanted.is_compaction(chunk.id) && is_over() && is_due()
     }
 
-    /// When the next chunk may be tried again.
+    /// Time of the next retry of a failed chunk.
     fn next_retry(&self, now: Instant) -> Option<Instant> {
-        let chunks = self.chunks.borrow();
-        let due = chunks.values().filter(|chunk| chunk.is_compaction_due.get());
+        let due = self.chunks_to_compact().into_iter();
         due.filter_map(|chunk| chunk.rewrite_after.get()).filter(|retry| *retry > now).min()
     }
 
@@ -111,7 +128,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Does the chunk's next job; false when none is due any more.
+    /// Runs the chunk's next compaction; false when none is due any more.
     async fn compact_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<bool, EngineError> {
         let _turn = self.rewrite_turn.lock().await;
         let _rewriting = chunk.rewriting.lock().await;
@@ -120,7 +137,8 @@ impl<D: Disk> Inner<D> {
             let state = chunk.state.borrow();
             let Some(job) = pick::pick(&facts(&state), self.options.compaction) else { return Ok(false) };
             let order = RowOrder::from(&state.sort);
-            Rewrite { chunk: Rc::clone(chunk), inputs: inputs(&state, &job), order, is_compressed: false }
+            let inputs = inputs(&state, &job);
+            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, purged: Rc::default() }
         };
         let fresh = self.rewrite(&rewrite, CompressionChange::Keep).await?;
         let rows: u64 = fresh.iter().map(|segment| segment.rows).sum();
@@ -134,7 +152,7 @@ fn inputs<D: Disk>(state: &ChunkState<D>, job: &Job) -> Vec<Rc<LiveSegment<D::Fi
     state.segments.iter().filter(|segment| job.inputs.contains(&segment.stored.id())).cloned().collect()
 }
 
-/// Most segments of the chunk that lie over one moment.
+/// Greatest number of the chunk's segments that cover one moment.
 pub(super) fn overlap<D: Disk>(chunk: &Chunk<D>) -> usize {
     pick::overlap(&facts(&chunk.state.borrow()))
 }

@@ -1,5 +1,5 @@
-//! Compression of a chunk: all its decided rows in one order, encoded to the end. A compressed chunk takes rows as any
-//! other; they stand beside what is compressed until it is compressed again.
+//! Compression of a chunk: all its decided rows are sorted in one order and fully encoded. A compressed chunk still
+//! accepts rows, which stay uncompressed until the chunk is compressed again.
 
 use std::rc::Rc;
 
@@ -30,29 +30,29 @@ pub struct OrderBy {
     pub nulls_first: bool,
 }
 
-/// What [`Shard::compress`] did.
+/// Outcome of [`Shard::compress`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CompressOutcome {
-    /// Rows of the whole chunk; bytes of all its segments before, and of the compressed ones after. Both for a first
-    /// compression and for one that took in rows that came since.
+    /// Rows that were written, and the bytes of the segments before and after. A first compression gives this outcome,
+    /// and so does one that adds newer rows.
     Compressed { rows: u64, bytes_before: u64, bytes_after: u64 },
-    /// In this order, and nothing came since.
+    /// Compressed in this order before, without newer rows.
     AlreadyCompressed,
 }
 
-/// What [`Shard::decompress`] did.
+/// Outcome of [`Shard::decompress`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DecompressOutcome {
     Decompressed,
     NotCompressed,
 }
 
-/// How large a chunk is.
+/// Size of a chunk.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChunkSizes {
-    /// In segments and in memory, those of undecided transactions included.
+    /// Rows in segments and in memory, including those of undecided transactions.
     pub rows: u64,
-    /// Of all segments, on disk.
+    /// Bytes of all segments on disk.
     pub bytes: u64,
     pub segments: u64,
     /// Rows and bytes of the compressed segments.
@@ -61,13 +61,13 @@ pub struct ChunkSizes {
     /// Bytes of the segments that the compressed ones were made from.
     pub bytes_before_compression: Option<u64>,
     pub is_compressed: bool,
-    /// Compressed, but rows came since.
+    /// Whether the chunk is compressed but has got rows since.
     pub has_uncompressed_rows: bool,
 }
 
 impl<D: Disk> Shard<D> {
-    /// Rewrites the chunk's decided rows into fully sorted segments. Appends and reads go on meanwhile; a shard rewrites
-    /// one chunk at a time. Goes on to its end when the caller goes away.
+    /// Rewrites the chunk's decided rows into fully sorted segments. Appends and reads continue meanwhile. A shard
+    /// rewrites one chunk at a time. The work finishes even when the caller is gone.
     pub async fn compress(
         &self,
         chunk: ChunkId,
@@ -86,7 +86,7 @@ impl<D: Disk> Shard<D> {
         self.answered_background(compressed)
     }
 
-    /// Makes the chunk an ordinary one again, its rows in the order of flushes.
+    /// Turns the chunk into an ordinary one again, with its rows in the order of flushes.
     pub async fn decompress(&self, chunk: ChunkId, epoch: Epoch) -> Result<DecompressOutcome, Refusal> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
@@ -116,11 +116,11 @@ impl<D: Disk> Inner<D> {
     ) -> Result<Result<CompressOutcome, Refusal>, EngineError> {
         let _turn = self.rewrite_turn.lock().await;
         let _rewriting = chunk.rewriting.lock().await;
-        // The wait may have been long: rows of another configuration are another's to compress.
+        // The wait for a turn may have been long. If the epoch has changed, this request is stale.
         if let Err(refusal) = chunk.state.borrow().replica.check(epoch) {
             return Ok(Err(refusal));
         }
-        // What is decided must stand in the manifest, from which a rewrite works (R8).
+        // A rewrite works from the manifest, so the manifest must know every decision (R8).
         self.flush_chunk(chunk).await?;
         let Some((rewrite, bytes_before)) = self.plan_compression(chunk, order) else {
             return Ok(Ok(CompressOutcome::AlreadyCompressed));
@@ -132,11 +132,12 @@ impl<D: Disk> Inner<D> {
         let (rows, bytes_after) = (fresh.iter().map(|s| s.rows).sum(), fresh.iter().map(|s| s.file_bytes).sum());
         info!(chunk = %chunk.id, rows, bytes_inputs, bytes_after, elapsed = ?(executor::now() - started), "compressed");
         self.finish_rewrite(rewrite).await?;
-        chunk.is_compaction_due.set(true);
+        self.compaction_wanted.note_compaction(chunk.id, true);
         Ok(Ok(CompressOutcome::Compressed { rows, bytes_before: bytes_inputs, bytes_after }))
     }
 
-    /// All decided segments, and what they were made from; `None` when they are compressed in this order.
+    /// The rewrite of all decided segments, and the bytes that they were made from; `None` when they are compressed in
+    /// this order already.
     fn plan_compression(&self, chunk: &Rc<Chunk<D>>, order: RowOrder) -> Option<(Rewrite<D>, u64)> {
         let state = chunk.state.borrow();
         let inputs: Vec<_> = state.segments.iter().filter(|segment| segment.is_settled.get()).cloned().collect();
@@ -147,7 +148,10 @@ impl<D: Disk> Inner<D> {
         let plain = inputs.iter().filter(|segment| !segment.is_compressed.get());
         let plain_bytes: u64 = plain.map(|segment| segment.stored.file_bytes).sum();
         let before = state.compression.as_ref().map_or(0, |compression| compression.bytes_before);
-        Some((Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true }, before + plain_bytes))
+        Some((
+            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true, purged: Rc::default() },
+            before + plain_bytes,
+        ))
     }
 
     async fn decompress_chunk(
@@ -167,20 +171,21 @@ impl<D: Disk> Inner<D> {
             }
             let compressed = state.segments.iter().filter(|segment| segment.is_compressed.get());
             let order = RowOrder::from(&state.sort);
-            Rewrite { chunk: Rc::clone(chunk), inputs: compressed.cloned().collect(), order, is_compressed: false }
+            let inputs = compressed.cloned().collect();
+            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, purged: Rc::default() }
         };
         self.rewrite(&rewrite, CompressionChange::Clear).await?;
         self.finish_rewrite(rewrite).await?;
-        chunk.is_compaction_due.set(true);
+        self.compaction_wanted.note_compaction(chunk.id, true);
         self.compaction_wanted.raise();
         Ok(Ok(DecompressOutcome::Decompressed))
     }
 }
 
 impl<D: Disk> ChunkState<D> {
-    /// The order by column ids, as segments are written: ends with the time, and leaves the direction of time alone where
-    /// nothing else says how rows of a series are sorted. Segments are read in either direction, and one that is sorted
-    /// as flushes are is merged instead of sorted anew.
+    /// The order by column ids, as segments are written: the time column is always part of it. If time is the only
+    /// order-by column, it is ascending, whatever was asked. Segments are read in either direction, and a segment in
+    /// the order of flushes can be merged instead of sorted anew.
     fn compression_order(&self, asked: &CompressionOrder) -> Result<RowOrder, Refusal> {
         let column = |position: usize| {
             let column = self.schema.columns.get(position).map(|column| column.id);

@@ -1,5 +1,6 @@
-//! Flushes: a chunk's rows in memory become sorted segments, its core's state a manifest, and log files become free.
-//! Runs beside appends in a queue of few shares; what is being flushed stays readable until the manifest is switched.
+//! Flushes write a chunk's rows in memory into sorted segments, and the state of its core into a manifest. Afterwards
+//! log files can be released. Flushes run beside appends in a queue of few shares. Rows stay readable in memory until
+//! the manifest is switched.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -8,7 +9,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
-use futures::future::{Either, join_all, select};
+use futures::future::{Either, select};
 use futures::{StreamExt, pin_mut, stream};
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, SegmentId, TableId, TransactionId};
@@ -16,10 +17,11 @@ use tracing::debug;
 
 use super::Inner;
 use super::chunk::{Chunk, ChunkState, LiveSegment};
+use crate::deletion::Deletions;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout;
-use crate::manifest::{self, ManifestOwner, ManifestV2, RunV1, SegmentV2};
+use crate::manifest::{self, ManifestOwner, ManifestV3, RunV1, SegmentV2};
 use crate::memtable::Contents;
 use crate::memtable::sort::{Unsorted, sorted};
 use crate::order::RowOrder;
@@ -30,26 +32,29 @@ use crate::visibility::Outcome;
 
 /// Longest wait of a flush for compaction.
 const OVERLAP_WAIT: Duration = Duration::from_secs(2);
-/// How often a shard that has rows in memory looks for old ones, and how soon a failed flush is tried again.
+/// Interval at which a shard with rows in memory looks for old ones, and pause after a failed flush.
 const TICK: Duration = Duration::from_secs(1);
-/// How long runs that were decided wait to become like other segments, or to go, where no other flush comes.
+/// Time after which the manifest must know that a run was decided, where no other flush of the chunk writes it earlier.
 const SETTLE_AFTER: Duration = Duration::from_secs(10);
-/// Flushes at once. A small one waits for the disk most of its time: one by one, a write to thousands of chunks frees
-/// some 5 MB/s.
+/// Most flushes at once. A small flush mostly waits for the disk: one at a time, they would free only some 5 MB/s after
+/// a write to thousands of chunks.
 const FLUSHES_MAX: usize = 8;
-/// All but one of the flushes at once take no more than this part of the memory for rows together.
+/// One round of flushes considers 1 / 64 of the chunks that have something to flush, or [`FLUSHES_MAX`] if that is
+/// more.
+const PICKED_PART: usize = 64;
+/// Several chunks are flushed at once only if their rows take at most 1 / 8 of the memory for rows.
 const SMALL_PART: u64 = 8;
 
-/// What a flush works from: the chunk as of one position of its log.
+/// Input of a flush: the chunk as of one position of its log.
 struct Capture<F: crate::disk::DiskFile> {
-    manifest: ManifestV2,
+    manifest: ManifestV3,
     contents: Rc<Contents>,
     schema: Arc<TableSchema>,
     sort: SortKey,
     table: TableId,
-    /// No longer in the list; the new manifest does not name them.
+    /// Segments that are no longer in the list; the new manifest does not name them.
     garbage: Vec<Rc<LiveSegment<F>>>,
-    /// Runs that the new manifest knows to be committed.
+    /// Runs that the new manifest records as committed.
     settled: Vec<Rc<LiveSegment<F>>>,
 }
 
@@ -60,7 +65,7 @@ struct Part {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Flushes what is due, one large chunk at a time or several small ones.
+    /// Flushes the chunks that are due: one large chunk at a time, or several small ones.
     pub async fn flush_loop(self: Rc<Self>) {
         while !self.is_closing.get() && self.fatal.borrow().is_none() {
             let wanted = self.flush_wanted.next();
@@ -69,7 +74,9 @@ impl<D: Disk> Inner<D> {
             }
             let chunks = self.pick_flushes(executor::now());
             if !chunks.is_empty() {
-                let flushed = join_all(chunks.iter().map(|chunk| self.flush_noted(chunk))).await;
+                let shard = &self;
+                let flushes = stream::iter(chunks).map(|chunk| async move { shard.flush_noted(&chunk).await });
+                let flushed: Vec<bool> = flushes.buffer_unordered(FLUSHES_MAX).collect().await;
                 if flushed.contains(&false) {
                     executor::sleep(TICK).await;
                 }
@@ -77,6 +84,9 @@ impl<D: Disk> Inner<D> {
             }
             self.mark_if_quiet();
             if self.is_idle() {
+                if let Err(error) = self.release_log().await {
+                    self.note_background(error, "log files that are not needed stay");
+                }
                 self.is_asleep.set(true);
                 wanted.await;
             } else {
@@ -85,14 +95,14 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Nothing to wait for but a write: no timer runs.
+    /// Whether only a write can bring new work, so that no timer is needed.
     fn is_idle(&self) -> bool {
         self.is_marked.get()
             && !self.is_read_only()
             && self.chunks.borrow().values().all(|chunk| chunk.state.borrow().is_at_rest())
     }
 
-    /// Has the log marked when nothing was written for a tick: more often it would cost a sync each time.
+    /// Requests a mark in the log after a tick without writes. Each mark costs a sync, so there are no more of them.
     fn mark_if_quiet(&self) {
         if !self.is_marked.get() && self.is_quiet.replace(true) {
             self.mark_wanted.set(true);
@@ -100,7 +110,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// True when it went well.
+    /// Flushes a chunk and reports a failure; true when it succeeded.
     async fn flush_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> bool {
         self.let_compaction_catch_up(chunk).await;
         let flushed = self.flush_chunk(chunk).await;
@@ -114,8 +124,8 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Waits while too many segments of the chunk overlap, so that more are not made faster than they are put together:
-    /// memory fills meanwhile and writers wait, for no more than half of the time after which they are
+    /// Waits while too many segments of the chunk overlap, so that flushes do not make segments faster than compaction
+    /// merges them. Memory fills meanwhile and writers wait, but only for half of the time after which they are
     /// refused.
     async fn let_compaction_catch_up(&self, chunk: &Chunk<D>) {
         let now = executor::now();
@@ -143,13 +153,15 @@ impl<D: Disk> Inner<D> {
         self.staged_bytes.get() > self.options.staged_bytes_max
     }
 
-    /// The chunks whose flushes help most, if some are due: the first, and after it small ones.
+    /// The chunks to flush next, if any is due: the one that helps most, and small ones after it.
     pub(super) fn pick_flushes(&self, now: Instant) -> Vec<Rc<Chunk<D>>> {
         let chunks = self.chunks.borrow();
         let by = |key: &dyn Fn(&ChunkState<D>) -> u64| {
             let keyed = chunks.values().map(|chunk| (key(&chunk.state.borrow()), chunk));
             let mut keyed: Vec<_> = keyed.filter(|(key, _)| *key > 0).collect();
-            let count = keyed.len().min(FLUSHES_MAX);
+            // With thousands of chunks only a part is sorted: a full sort for every eight flushes would take longer
+            // than the flushes.
+            let count = keyed.len().min(FLUSHES_MAX.max(keyed.len() / PICKED_PART));
             if count < keyed.len() {
                 keyed.select_nth_unstable_by_key(count, |(key, _)| Reverse(*key));
                 keyed.truncate(count);
@@ -162,7 +174,7 @@ impl<D: Disk> Inner<D> {
             };
             keyed.iter().enumerate().take_while(is_next).map(|(_, (_, chunk))| Rc::clone(chunk)).collect::<Vec<_>>()
         };
-        // A large write may wait for more than the half that is kept free.
+        // A large write may need more than the half that is kept free.
         if self.memory_bytes() > self.options.memtable_bytes_max / 2 || self.is_write_too_large() {
             let largest = by(&|state| state.memtable.bytes() as u64);
             if !largest.is_empty() {
@@ -183,7 +195,7 @@ impl<D: Disk> Inner<D> {
         by(&|state| over(state.oldest_row, self.options.flush_age).max(over(state.decided_since, settle_after)))
     }
 
-    /// Makes everything that is synced part of the chunk's manifest.
+    /// Writes the chunk's synced rows into segments and its state into a new manifest.
     pub async fn flush_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<(), EngineError> {
         let _flushing = chunk.flushing.lock().await;
         let Some(mut capture) = self.capture(chunk) else { return Ok(()) };
@@ -201,9 +213,9 @@ impl<D: Disk> Inner<D> {
         garbage.iter().for_each(|segment| segment.leave(&chunk.leftovers));
         drop(garbage);
         self.remove_leftovers(chunk).await?;
-        chunk.is_compaction_due.set(true);
+        self.compaction_wanted.note_compaction(chunk.id, true);
         self.compaction_wanted.raise();
-        self.release_log().await
+        self.release_log_in_turn().await
     }
 
     fn capture(&self, chunk: &Rc<Chunk<D>>) -> Option<Capture<D::File>> {
@@ -272,25 +284,27 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    /// Makes the manifest the chunk's; `fresh` are the segments that only it names. The chunk's `flushing` is held.
+    /// Replaces the chunk's manifest; `fresh` are the segments that only the new one names. The caller has locked the
+    /// chunk's `flushing`.
     pub async fn store_manifest(
         &self,
         chunk: &Chunk<D>,
-        manifest: &mut ManifestV2,
+        manifest: &mut ManifestV3,
         fresh: &[SegmentV2],
     ) -> Result<(), EngineError> {
         manifest.segment_next = chunk.state.borrow().segment_next.0;
         let owner = ManifestOwner { cluster: self.options.cluster, node: self.options.node, chunk: chunk.id };
         let stored = manifest::store(&self.disk, &chunk.directory, owner, manifest).await;
         if stored.as_ref().is_err_and(EngineError::is_disk_full) {
-            // The old one stands, surely: space is asked for before the name changes. After any other error the new
-            // one may stand, and its segments must.
+            // The old manifest surely remains, since a write runs out of space before the rename. After any other error
+            // the new manifest may be in place, so its segments must stay.
             self.discard(chunk, fresh.iter().map(SegmentV2::id)).await;
         }
+        chunk.has_manifest.set(chunk.has_manifest.get() || stored.is_ok());
         stored
     }
 
-    /// Removes files that no manifest names, as far as the disk allows; the next start removes the others.
+    /// Deletes files that no manifest names. If the disk refuses, the next start deletes them.
     pub async fn discard(&self, chunk: &Chunk<D>, segments: impl Iterator<Item = SegmentId>) {
         for segment in segments {
             let _ = self.disk.remove(&layout::segment_path(&chunk.directory, segment)).await;
@@ -323,7 +337,7 @@ impl<D: Disk> Inner<D> {
         segment::write(&self.disk, &chunk.directory, &spec, rows.boxed_local(), limits, &breathe).await
     }
 
-    /// The manifest is durable: readers go over to the new segments.
+    /// Replaces the flushed rows by the new segments, for readers that come from now on. The manifest is durable.
     fn switch(&self, chunk: &Chunk<D>, fresh: Vec<SegmentV2>) {
         self.counting(chunk, |state| {
             let frozen = state.frozen.take();
@@ -347,7 +361,7 @@ impl<D: Disk> Inner<D> {
         self.memory_freed.raise();
     }
 
-    /// Removes files that no manifest names any more and whose last reader is done. The chunk's `flushing` is held.
+    /// Deletes files that no manifest names and no reader uses. The caller has locked the chunk's `flushing`.
     pub async fn remove_leftovers(&self, chunk: &Chunk<D>) -> Result<(), EngineError> {
         for segment in chunk.leftovers.take() {
             self.disk.remove(&layout::segment_path(&chunk.directory, segment)).await?;
@@ -355,8 +369,20 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    /// Lets the log go of files whose every record is in a manifest.
+    /// Like [`Self::release_log`], but does nothing in most calls when there are many chunks: each release looks at
+    /// all.
+    pub async fn release_log_in_turn(&self) -> Result<(), EngineError> {
+        let calls = self.unreleased.get() + 1;
+        self.unreleased.set(calls);
+        if calls * PICKED_PART < self.chunks.borrow().len() {
+            return Ok(());
+        }
+        self.release_log().await
+    }
+
+    /// Releases log files whose records are all covered by manifests.
     pub async fn release_log(&self) -> Result<(), EngineError> {
+        self.unreleased.set(0);
         let oldest = {
             let chunks = self.chunks.borrow();
             let removed = self.removed_pins.borrow();
@@ -368,13 +394,15 @@ impl<D: Disk> Inner<D> {
 }
 
 impl<D: Disk> ChunkState<D> {
-    /// The flush failed: everything is as if it had not begun.
+    /// Restores the state from before a flush that failed.
     fn put_back(&mut self, garbage: Vec<Rc<LiveSegment<D::File>>>) {
         if let Some(frozen) = self.frozen.take() {
             if frozen.rows() > 0 {
                 self.oldest_row = Some(executor::now());
             }
-            self.memtable.restore(frozen);
+            let all = self.deletions.iter().map(|(_, deletion)| Rc::clone(deletion)).collect();
+            let deletions = Deletions { seen: all, schema: &self.schema, time: self.sort.time };
+            self.memtable.restore(frozen, &deletions).expect("rows that could be staged can be read");
         }
         let pins = std::mem::take(&mut self.pins_flushing);
         self.pins.extend(pins);
@@ -406,7 +434,7 @@ fn parts<F: crate::disk::DiskFile>(capture: &Capture<F>) -> Vec<Part> {
     parts
 }
 
-/// A segment as a manifest names it.
+/// The manifest entry of a new segment.
 pub fn stored(summary: &SegmentSummary, order: &RowOrder) -> SegmentV2 {
     SegmentV2 {
         segment: summary.segment.0,
@@ -420,7 +448,7 @@ pub fn stored(summary: &SegmentSummary, order: &RowOrder) -> SegmentV2 {
     }
 }
 
-/// Waits for the signal, at most so long. True when it came.
+/// Waits for the signal, but no longer than `wait`. True when the signal came.
 pub async fn wait_at_most(signal: impl Future<Output = ()>, wait: Duration) -> bool {
     let timer = executor::sleep(wait);
     pin_mut!(signal, timer);

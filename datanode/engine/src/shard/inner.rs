@@ -1,4 +1,4 @@
-//! What the shard's methods and tasks share: chunks by id, memory, waiting.
+//! Parts that the shard's methods and tasks share: chunks by id, memory accounting, and the wait for memory.
 
 use std::cell::RefCell;
 use std::collections::HashMap;
@@ -14,6 +14,7 @@ use meridian_proto::{CatalogVersion, ChunkId, Lsn, Refusal, TransactionId};
 use super::chunk::{Chunk, ChunkState};
 use super::flush::wait_at_most;
 use super::{Inner, recovery};
+use crate::deletion::Deletion;
 use crate::disk::{Disk, DiskError};
 use crate::error::EngineError;
 use crate::layout;
@@ -22,12 +23,12 @@ use crate::pace::executor;
 use crate::record::SpecBody;
 use crate::replica::{Step, WriteAnswer, WriteRequest};
 
-/// Transactions whose writes wait for memory, at most; more are refused at once.
+/// Most transactions whose writes may wait for memory; further ones are refused at once.
 const WAITING_WRITERS_MAX: usize = 256;
 
 type Receiver = oneshot::Receiver<Result<(), Refusal>>;
 
-/// A step of the core on its way to its answer.
+/// A step of the core that was begun, with the answer to give at its end.
 pub(super) enum Started<T> {
     Queued(Receiver, T),
     Wait(Lsn, T),
@@ -44,7 +45,7 @@ impl<T> Started<T> {
     }
 }
 
-/// The commit loop's answer. None at all: it ended before the record was synced or refused.
+/// Translates the commit loop's answer. Without one, the loop ended before the record was synced or refused.
 pub(super) fn answered(answer: Result<Result<(), Refusal>, oneshot::Canceled>) -> Result<(), Refusal> {
     answer.unwrap_or_else(|_| Err(Refusal::OutcomeUnknown("the shard has failed".to_owned())))
 }
@@ -64,7 +65,7 @@ impl<D: Disk> Inner<D> {
         Rc::clone(chunk)
     }
 
-    /// Nothing is promised any more after a failed sync.
+    /// Refuses requests after a failed sync, and while the shard closes.
     pub fn check_alive(&self) -> Result<(), Refusal> {
         match (&*self.fatal.borrow(), self.is_closing.get()) {
             (Some(error), _) => Err(Refusal::Unavailable(error.to_string())),
@@ -73,7 +74,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Decodes, appends and queues; no yield between the core's append and the queue.
+    /// Decodes the rows, appends them and queues the record. There is no yield between the core's append and the queue.
     pub fn append(
         &self,
         chunk: &Rc<Chunk<D>>,
@@ -81,10 +82,10 @@ impl<D: Disk> Inner<D> {
         rows: Bytes,
     ) -> Result<Started<WriteAnswer>, Refusal> {
         let mut state = chunk.state.borrow_mut();
-        if state.is_removing {
+        if state.is_removing || chunk.is_retired.get() {
             return Err(Refusal::Dropping(chunk.id));
         }
-        // The wait for memory may have let the original in, or a new schema.
+        // While the write waited for memory, its original or a new schema may have arrived.
         if let Some(step) = state.replica.known(request)? {
             return Ok(self.start(chunk, step));
         }
@@ -95,15 +96,29 @@ impl<D: Disk> Inner<D> {
         let batch = decode_rows(&rows, &state.arriving_arrow)?;
         request.row_count = batch.num_rows() as u64;
         let memory = memtable::memory_bytes(rows.len(), batch.num_columns());
+        let deleted = request.deleted.clone();
+        if deleted.is_some() {
+            state.check_deletion(request.snapshot)?;
+        }
+        if let Some(rows) = &deleted
+            && state.conflicts(request.transaction, request.snapshot, rows)
+        {
+            return Err(Refusal::Conflict("a row was changed by a concurrent statement".to_owned()));
+        }
         Ok(match state.replica.write(request)? {
             Step::Append { record, answer } => {
+                if let Some(rows) = deleted {
+                    let (of, command, snapshot) = (request.transaction, request.command, request.snapshot);
+                    let deletion = Deletion::new(of, command, snapshot, rows, answer.commit);
+                    state.arriving_deletions.push(Rc::new(deletion));
+                }
                 Started::Queued(self.enqueue(chunk, record, Some((rows, batch, memory))), answer)
             }
             step => self.start(chunk, step),
         })
     }
 
-    /// Queues what the core appended; without a yield after the core's step.
+    /// Queues the record that the core appended. Must follow the core's step without a yield.
     pub fn start<T>(&self, chunk: &Rc<Chunk<D>>, step: Step<T>) -> Started<T> {
         match step {
             Step::Append { record, answer } => Started::Queued(self.enqueue(chunk, record, None), answer),
@@ -112,7 +127,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// One step of a chunk's core, from request to answer.
+    /// Runs one step of a chunk's core, from request to answer.
     pub async fn step<T>(
         &self,
         chunk: ChunkId,
@@ -130,7 +145,7 @@ impl<D: Disk> Inner<D> {
         started.finish(&chunk).await
     }
 
-    /// Changes a chunk and counts what that does to memory.
+    /// Changes a chunk and updates the shard's memory counters.
     pub fn counting<T>(&self, chunk: &Chunk<D>, change: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
         let mut state = chunk.state.borrow_mut();
         let (memory, staged) = (state.memory_bytes(), state.memtable.staged_bytes());
@@ -140,23 +155,47 @@ impl<D: Disk> Inner<D> {
         result
     }
 
-    /// Counts all chunks, after recovery.
+    /// Sets the shard's memory counters after recovery.
     pub fn count_all(&self) {
         let chunks = self.chunks.borrow();
         self.memtable_bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memory_bytes()).sum());
         self.staged_bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memtable.staged_bytes()).sum());
     }
 
+    /// Notes the stages and deletions that recovery restored; `are_old`: an older release may have written them.
+    pub fn note_stages(&self, are_old: bool) {
+        for chunk in self.chunks.borrow().values() {
+            let state = chunk.state.borrow();
+            if !state.deletions.is_empty() {
+                self.compaction_wanted.note_deletions(chunk.id);
+            }
+            let mut stages = state.replica.stages().map(|(transaction, _)| (chunk.id, transaction)).peekable();
+            if stages.peek().is_some() {
+                self.staged_chunks.borrow_mut().insert(chunk.id);
+            }
+            if are_old {
+                self.old_stages.borrow_mut().extend(stages);
+            }
+        }
+    }
+
+    /// Chunks whose manifest must be there at the next start.
+    pub fn inventory(&self) -> Vec<ChunkId> {
+        let chunks = self.chunks.borrow();
+        let stays = |chunk: &&Rc<Chunk<D>>| chunk.has_manifest.get() && !chunk.is_leaving.get();
+        chunks.values().filter(stays).map(|chunk| chunk.id).collect()
+    }
+
     pub fn memory_bytes(&self) -> usize {
         self.queued_bytes.get() + self.memtable_bytes.get()
     }
 
-    /// More than three quarters of the memory for writes is taken: flushes come first.
+    /// Whether more than three quarters of the memory for writes are used, so that flushes have priority.
     pub fn is_memory_short(&self) -> bool {
         self.memory_bytes() > self.options.memtable_bytes_max / 4 * 3
     }
 
-    /// Waits until so many bytes of the transaction fit, at most [`super::ShardOptions::memory_wait`].
+    /// Waits until `bytes` of the transaction fit, at most for [`super::ShardOptions::memory_wait`].
     pub async fn wait_for_memory(&self, transaction: TransactionId, bytes: usize) -> Result<(), Refusal> {
         let fits = || self.memory_bytes() == 0 || self.memory_bytes() + bytes <= self.options.memtable_bytes_max;
         if fits() {
@@ -182,18 +221,19 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Whether a write waits that is larger than what is free.
+    /// Whether a waiting write is larger than the free memory.
     pub fn is_write_too_large(&self) -> bool {
         let largest = self.waiting_writers.borrow().values().map(|waiting| waiting.bytes_max).max();
         largest.is_some_and(|bytes| self.memory_bytes() + bytes > self.options.memtable_bytes_max)
     }
 
-    /// Since when the one waits for memory that waits longest.
+    /// Start of the longest current wait for memory.
     pub fn memory_awaited_since(&self) -> Option<Instant> {
         self.waiting_writers.borrow().values().map(|waiting| waiting.since).min()
     }
 
-    /// The removal is logged: the chunk goes, then its files, and only then may the log let go of the record.
+    /// Removes a chunk whose removal is logged, then deletes its files. The log keeps the record until the files are
+    /// deleted.
     pub async fn forget(&self, chunk: &Rc<Chunk<D>>) -> Result<(), EngineError> {
         let pins = std::mem::take(&mut chunk.state.borrow_mut().pins);
         self.removed_pins.borrow_mut().insert(chunk.id, pins);
@@ -207,7 +247,7 @@ impl<D: Disk> Inner<D> {
             recovery::remove_folder(&self.disk, &layout::chunks_directory(&self.options.directory), chunk.id).await;
         removed.map_err(|error| self.fail_if_unsynced(error))?;
         self.removed_pins.borrow_mut().remove(&chunk.id);
-        self.release_log().await.map_err(|error| self.fail_if_unsynced(error))
+        self.release_log_in_turn().await.map_err(|error| self.fail_if_unsynced(error))
     }
 
     /// Ends the shard when the error is a failed sync; gives it back for the caller.
@@ -222,19 +262,19 @@ impl<D: Disk> Inner<D> {
     }
 }
 
-/// Why rows are not taken while the disk is full.
+/// The refusal of writes while the disk is full.
 pub(super) fn read_only() -> Refusal {
     Refusal::DiskFull("the shard is read-only until there is space on its disk; drop chunks or add space".to_owned())
 }
 
-/// The writes of each transaction that wait for memory: a statement that writes to many chunks is one writer.
+/// Writes that wait for memory, by transaction: a statement that writes to many chunks counts as one writer.
 pub(super) type WaitingWriters = RefCell<HashMap<TransactionId, WaitingWrites>>;
 
-/// Of one transaction.
+/// Waiting writes of one transaction.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct WaitingWrites {
     pub count: usize,
-    /// Of the largest.
+    /// Size of the largest write.
     bytes_max: usize,
     since: Instant,
 }

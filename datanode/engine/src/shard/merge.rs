@@ -1,13 +1,13 @@
-//! Sorted segments become one stream of sorted rows. One row group of each is in memory; stretches of rows that no other
-//! segment has anything between are passed on as they are.
+//! Merges sorted segments into one stream of sorted rows. One row group of each segment is in memory. A stretch of rows
+//! that no other segment interrupts is passed on as a slice.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, RecordBatch};
-use arrow::compute::interleave;
+use arrow::array::{Array, ArrayRef, BooleanArray, RecordBatch};
+use arrow::compute::{filter_record_batch, interleave};
 use arrow::datatypes::{Field, Schema, SchemaRef};
 use arrow::error::ArrowError;
 use meridian_proto::Ts;
@@ -19,29 +19,31 @@ use crate::order::{KeyRows, Keys};
 use crate::pace::breathe;
 use crate::segment::{SegmentReader, SegmentRows};
 
-/// Rows that are handed out at once, about.
+/// Rows of one merged batch, about.
 const BATCH_ROWS: usize = 8192;
-/// Stretches of at least so many rows are sliced instead of copied: the segment writer puts slices together itself.
+/// Average length from which on stretches are sliced instead of copied: the segment writer joins slices itself.
 const SLICE_ROWS: usize = 512;
 
-/// A sorted segment.
+/// A sorted segment that is merged.
 pub struct Source<F: DiskFile> {
     pub reader: Rc<SegmentReader<F>>,
-    /// Of a decided run, whose rows have no commit timestamps of their own.
+    /// Commit timestamp of a decided run, whose rows have none of their own.
     pub commit: Option<Ts>,
+    /// Deleted rows to leave out, sorted, by row group.
+    pub gone: Rc<BTreeMap<usize, Vec<u32>>>,
 }
 
 impl<F: DiskFile> Clone for Source<F> {
     fn clone(&self) -> Self {
-        Self { reader: Rc::clone(&self.reader), commit: self.commit }
+        Self { reader: Rc::clone(&self.reader), commit: self.commit, gone: Rc::clone(&self.gone) }
     }
 }
 
-/// What a merge is done for.
+/// Schema and order of the merged rows.
 pub struct MergeTarget {
     pub schema: Arc<TableSchema>,
     pub keys: Keys,
-    /// Commit timestamps up to here need not be told apart any more.
+    /// Commit timestamps up to this one need not be told apart any more.
     pub history_upto: Ts,
 }
 
@@ -63,23 +65,29 @@ impl MergeTarget {
                 return Err(EngineError::Rows(format!("{} has no commits", source.reader.path().display())));
             }
         };
-        Ok(GroupRows { batch: rows.batch, commits })
+        let Some(gone) = source.gone.get(&group).filter(|gone| !gone.is_empty()) else {
+            return Ok(GroupRows { batch: rows.batch, commits });
+        };
+        let is_left: BooleanArray =
+            (0..count as u32).map(|row| Some(gone.binary_search(&row).is_err())).collect::<Vec<_>>().into();
+        let batch = filter_record_batch(&rows.batch, &is_left).map_err(arrow)?;
+        Ok(GroupRows { commits: commits[..batch.num_rows()].to_vec(), batch })
     }
 
-    /// R9: versions are told apart as long as a snapshot may need it. Below the horizon every snapshot sees the row, and
-    /// one timestamp for all of them takes no space.
+    /// R9: commit timestamps are kept as long as a snapshot may need them. Every snapshot above the horizon sees the
+    /// older rows, and one timestamp for all of these takes no space.
     fn kept(&self, commit: Ts) -> u64 {
         if commit <= self.history_upto { 0 } else { commit.0 }
     }
 
-    /// The table's columns; rows from before a column was NOT NULL may lack it.
+    /// The table's columns, all nullable: rows from before a column became NOT NULL may have NULLs in it.
     pub fn arrow(&self) -> SchemaRef {
         let nullable = |column: &meridian_proto::schema::Column| column.sql_type.field(&column.name, true);
         Arc::new(Schema::new(self.schema.columns.iter().map(nullable).collect::<Vec<Field>>()))
     }
 }
 
-/// A source at the row that comes next.
+/// A source and its next row.
 pub struct Cursor<F: DiskFile> {
     source: Source<F>,
     group_next: usize,
@@ -93,7 +101,7 @@ struct Current {
 }
 
 impl<F: DiskFile> Cursor<F> {
-    /// At the first row, with the first row group in memory.
+    /// Opens a source at its first row, with the first row group in memory.
     pub async fn open(source: Source<F>, target: &MergeTarget) -> Result<Self, EngineError> {
         let mut cursor = Self { source, group_next: 0, current: None };
         cursor.load(target).await?;
@@ -128,7 +136,7 @@ impl<F: DiskFile> Cursor<F> {
     }
 }
 
-/// Verified, not believed: a merge of unsorted rows would be a segment whose zone maps and order lie.
+/// Checked, not trusted: a merge of unsorted rows would write a segment with wrong zone maps and a wrong order.
 async fn is_sorted(keys: &KeyRows, count: usize) -> bool {
     for row in 1..count {
         if keys.compare(row - 1, keys, row).is_gt() {
@@ -146,7 +154,7 @@ impl Current {
         self.at == self.rows.batch.num_rows()
     }
 
-    /// End of the rows that come before the row at which `other` stands, found by doubling steps.
+    /// End of the rows that precede the current row of `other`, found by doubling steps.
     fn end_before(&self, other: &Self, wins_ties: bool) -> usize {
         let comes_before = |row: usize| {
             let compared = self.keys.compare(row, &other.keys, other.at);
@@ -167,7 +175,7 @@ impl Current {
     }
 }
 
-/// The rows of all cursors in order; rows of equal key in the order of the cursors.
+/// Merges the rows of all cursors; rows with equal keys are in the order of the cursors.
 pub struct Merge<'a, F: DiskFile> {
     target: &'a MergeTarget,
     arrow: SchemaRef,
@@ -205,7 +213,8 @@ impl<'a, F: DiskFile> Merge<'a, F> {
         Ok(self.ready.pop_front())
     }
 
-    /// The next rows, up to the end of a row group, whose rows are needed until these are gathered.
+    /// The next rows, up to the end of a row group at most: a row group must stay in memory until its rows are
+    /// gathered.
     fn take_stretches(&mut self) -> Vec<Stretch> {
         let (mut stretches, mut rows) = (Vec::new(), 0);
         while rows < BATCH_ROWS {
@@ -230,7 +239,7 @@ impl<'a, F: DiskFile> Merge<'a, F> {
         stretches
     }
 
-    /// The cursor whose row comes first, but for one of them.
+    /// The cursor with the least row, other than `except`.
     fn least(&self, except: Option<usize>) -> Option<usize> {
         let mut least: Option<(usize, &Current)> = None;
         for (at, cursor) in self.cursors.iter().enumerate() {
@@ -273,7 +282,7 @@ fn interleaved(
     groups: &[Option<&GroupRows>],
     stretches: &[Stretch],
 ) -> Result<RecordBatch, ArrowError> {
-    // Only cursors that take part, each with its place among them.
+    // Only cursors that contribute rows, each with its position among them.
     let mut places = vec![usize::MAX; groups.len()];
     let mut used = Vec::new();
     for stretch in stretches {

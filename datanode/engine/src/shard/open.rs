@@ -1,5 +1,5 @@
-//! Open segments of a shard: files and footers, within a budget, and the cache of their pages. The one that was not used
-//! for longest is closed first; it is opened again at its next use.
+//! Open segments of a shard: files and footers within a budget, and the cache of their pages. The least recently used
+//! segment is closed first, and opened again at its next use.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -17,7 +17,7 @@ pub struct OpenSegments<F: DiskFile> {
 }
 
 struct Opened<F: DiskFile> {
-    /// By use, the oldest first.
+    /// Open segments by their last use, the oldest first, with the memory of their footers.
     by_use: BTreeMap<u64, (Weak<LiveSegment<F>>, usize)>,
     bytes: usize,
     uses: u64,
@@ -30,8 +30,8 @@ impl<F: DiskFile> OpenSegments<F> {
         Self { pages, bytes_max, files_max: files_max.max(1), opened: RefCell::new(opened) }
     }
 
-    /// The segment was used, or opened with this reader. Closes others until all fit; those that are being read stay
-    /// open until that is done.
+    /// Notes that the segment was used through this reader. Closes the least recently used segments until the others
+    /// fit. A segment that is being read stays open until the read ends.
     pub fn note(&self, segment: &Rc<LiveSegment<F>>, reader: &Rc<SegmentReader<F>>) {
         let mut closing = Vec::new();
         {

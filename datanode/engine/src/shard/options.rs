@@ -1,42 +1,47 @@
-//! What a shard is told when it opens, and the requests and answers of its chunks.
+//! Options of a shard, and the requests and answers of its chunks.
 
 use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{
-    ChunkId, ClusterId, CommandId, Epoch, NodeId, SchemaVersion, Sequence, ShardId, TableId, TransactionId, Ts,
+    ChunkId, ClusterId, CommandId, Epoch, NodeId, SchemaVersion, ShardId, TableId, TransactionId, Ts,
 };
 
 use super::pick::CompactionLimits;
+use crate::deletion::DeletedRows;
 use crate::replica::WriteMode;
 use crate::scan::SortKey;
 use crate::segment::PageCacheFigures;
+use crate::settled::Settled;
 use crate::wal::Cut;
 
-/// 40 million rows of the TSBS shape with whole numbers (3.2 bytes each), which 4000 hosts send in 28 hours at one row
-/// every 10 seconds; or 11 million with two decimals (11.5 bytes each).
+/// Default size of the page cache. It holds 40 million rows of the TSBS shape with whole numbers (3.2 bytes each),
+/// which 4000 hosts send in 28 hours at one row every 10 seconds; or 11 million with two decimals (11.5 bytes each).
 pub const PAGE_CACHE_BYTES_MAX_DEFAULT: usize = 128 << 20;
 
 #[derive(Clone, Debug)]
 pub struct ShardOptions {
     pub shard: ShardId,
-    /// Belongs to this shard alone; made when it is missing.
+    /// Folder of this shard alone; created when it is missing.
     pub directory: PathBuf,
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Memory of memtables, those being flushed and rows on their way into the log included. Flushes begin at half of
-    /// it; at the whole, writes wait.
+    /// Memory of rows in memtables, in flushes and on their way into the log. Flushes begin when half of it is used;
+    /// writes wait when all of it is.
     pub memtable_bytes_max: usize,
-    /// Memory of undecided transactions' rows; above it they go into runs on disk.
+    /// Memory of undecided transactions' rows. Above this limit they are flushed into runs on disk.
     pub staged_bytes_max: usize,
     /// Size of a log file; one is in use and up to two are kept ready.
     pub wal_file_bytes: usize,
-    /// Above it the chunk with the oldest record is flushed, so that a restart has little to read.
+    /// Size of the log above which the chunk with the oldest record is flushed, so that a restart has little to read.
     pub wal_bytes_max: u64,
-    /// Rows older than this are flushed.
+    /// Age at which rows are flushed.
     pub flush_age: Duration,
+    /// How long deleted rows are kept for snapshots from before their deletion.
+    pub history: Duration,
     /// How long a write or a scan waits for memory before it is refused.
     pub memory_wait: Duration,
     /// Memory of compaction and compression.
@@ -44,9 +49,9 @@ pub struct ShardOptions {
     pub compaction: CompactionLimits,
     /// Memory of decoded row groups of all scans together.
     pub scan_bytes_max: usize,
-    /// Memory of pages that were read from segments and may be wanted again.
+    /// Memory of the cache for pages read from segments.
     pub page_cache_bytes_max: usize,
-    /// Memory of open segments' footers, and how many files are open.
+    /// Limits of the open segments: memory of their footers, and number of files.
     pub open_bytes_max: usize,
     pub open_files_max: usize,
 }
@@ -66,8 +71,10 @@ impl ShardOptions {
             // Four times what flushes leave in memory: about a second of reading at a restart.
             wal_bytes_max: 512 << 20,
             flush_age: Duration::from_secs(600),
+            history: Duration::from_secs(600),
             memory_wait: Duration::from_secs(5),
-            // Half of it for row groups of nine segments, 13 MiB each in the TSBS shape; the rest for what is written.
+            // Half of it for row groups of nine segments, 13 MiB each in the TSBS shape; the rest for the rows that are
+            // written.
             rewrite_bytes_max: 256 << 20,
             compaction: CompactionLimits::default(),
             // Twenty row groups of 13 MiB.
@@ -88,7 +95,7 @@ pub struct ChunkSpec {
     pub epoch: Epoch,
     pub schema: TableSchema,
     pub sort: SortKey,
-    /// Asked of the oracle after the node learned of the epoch (R3).
+    /// Value from the oracle, asked for after the node learned of the epoch (R3).
     pub max_read: Ts,
 }
 
@@ -98,28 +105,30 @@ pub struct Write {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub transaction: TransactionId,
-    /// Every sequence of the producer below it is settled and needs no dedupe entry any more.
-    pub low_water: Sequence,
+    /// Settled transactions of the producer, whose dedupe entries can be forgotten.
+    pub settled: Settled,
     /// Number of this piece within (transaction, chunk), from 0.
     pub piece: u32,
     pub command: CommandId,
     pub snapshot: Ts,
     pub schema_version: SchemaVersion,
     pub mode: WriteMode,
-    /// In the form of `meridian_proto::rows`; written into the log as they are.
+    /// Rows in the form of `meridian_proto::rows`; the log contains them unchanged.
     pub rows: Bytes,
+    /// Rows to delete before the new ones are added.
+    pub deleted: Option<Arc<DeletedRows>>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Written {
-    /// Of a one-phase write.
+    /// Commit timestamp of a one-phase write.
     pub commit: Option<Ts>,
-    /// Of the chunk, for the commit timestamp of the transaction (R4).
+    /// The chunk's `max_read`, for the commit timestamp of the transaction (R4).
     pub max_read: Ts,
     pub row_count: u64,
 }
 
-/// What a shard found when it opened.
+/// Findings of a shard when it opened.
 #[derive(Clone, Debug, Default)]
 pub struct RecoveryReport {
     pub chunks: usize,
@@ -138,16 +147,16 @@ pub struct ShardStatus {
     pub shard: ShardId,
     pub chunks: u64,
     pub segments: u64,
-    /// In memory and in segments, before visibility.
+    /// Rows in memory and in segments, whether a reader sees them or not.
     pub rows: u64,
     pub memtable_bytes: u64,
     pub segment_bytes: u64,
     pub wal_bytes: u64,
-    /// Footers of open segments.
+    /// Bytes of open segments' footers.
     pub footer_bytes: u64,
     pub page_cache: PageCacheFigures,
-    /// Series directories and rows at the ends of series.
+    /// Bytes of cached series directories and of cached rows at the ends of series.
     pub leaf_cache_bytes: u64,
-    /// Decoded row groups of scans.
+    /// Bytes of row groups that scans have decoded.
     pub scan_bytes: u64,
 }

@@ -1,31 +1,31 @@
-//! Which segments of a chunk to put together next. Pure: facts in, a job out.
+//! Picks the segments of a chunk that are merged next. Pure: facts in, a job out.
 //!
-//! Segments stand in order of arrival. Two whose times do not overlap cost a reader nothing; of those that do, at most
-//! [`CompactionLimits::overlap_max`] lie over one moment, so that a reader merges few and a late row is found quickly.
-//! Small segments are put together whether they overlap or not, eight of a size at a time, so that each row is rewritten
-//! once per factor of eight.
+//! Segments are listed in order of arrival. Segments whose times do not overlap cost a reader nothing. At most
+//! [`CompactionLimits::overlap_max`] segments may cover one moment, so that a reader merges few and finds a late row
+//! quickly. Small segments are merged whether they overlap or not, eight of a size at a time, so that each row is
+//! rewritten once per factor of eight.
 //!
-//! A job never changes the order in which rows of equal key arrived: the result takes the place of the job's last
-//! segment, and a segment that is left out and came between two of the job must not overlap the earlier one.
+//! A job never changes the order in which rows with equal keys arrived. Its result takes the place of the job's last
+//! segment. So a segment that is left out, but arrived between two of the job, must not overlap the earlier one.
 
 use meridian_proto::SegmentId;
 
-/// Below it all sizes are about the same: opening the file costs more than reading its rows.
+/// Size up to which all segments count as equally large: opening the file costs more than reading its rows.
 const TINY_BYTES: u64 = 256 << 10;
-/// Sizes within a factor of eight, 3 bits, are about the same.
+/// Sizes within a factor of eight, 3 bits, belong to the same tier.
 const TIER_BITS: u32 = 3;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CompactionLimits {
-    /// Segments over one moment, at most.
+    /// Most segments that may cover one moment.
     pub overlap_max: usize,
-    /// Segments of one job, at most.
+    /// Most segments of one job.
     pub fan_in_max: usize,
-    /// Segments of one job that are all tiny, at most: a flush makes one for each undecided transaction.
+    /// Most segments of a job that merges tiny ones only: a flush makes one for each undecided transaction.
     pub tiny_max: usize,
-    /// So many segments of about the same size are put together.
+    /// Number of segments of about the same size that are merged.
     pub small_count: usize,
-    /// Above it a segment is put together with others only where they overlap too much.
+    /// Size above which a segment is merged only where too many overlap.
     pub small_bytes_max: u64,
 }
 
@@ -36,26 +36,26 @@ impl Default for CompactionLimits {
     }
 }
 
-/// What is known of a segment without opening it.
+/// Facts about a segment that are known without opening it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RunFacts {
     pub segment: SegmentId,
     pub bytes: u64,
     /// Range of the times, both ends inclusive; `None`: any time.
     pub time: Option<(i64, i64)>,
-    /// Undecided or compressed: compaction leaves it alone.
+    /// Whether compaction must leave it alone, because it is undecided or compressed.
     pub is_fixed: bool,
-    /// Counts for the overlap, as compressed segments do; those of an undecided transaction do not.
+    /// Whether it is compressed. Compressed segments count for the overlap, those of undecided transactions do not.
     pub is_compressed: bool,
 }
 
-/// Segments to be put together, in order of arrival.
+/// Segments to merge, in order of arrival.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Job {
     pub inputs: Vec<SegmentId>,
 }
 
-/// The next job, if one is due. `runs` in order of arrival.
+/// The next job, if one is due. `runs` must be in order of arrival.
 #[must_use]
 pub fn pick(runs: &[RunFacts], limits: CompactionLimits) -> Option<Job> {
     let compressed = usize::from(runs.iter().any(|run| run.is_compressed));
@@ -67,7 +67,7 @@ pub fn pick(runs: &[RunFacts], limits: CompactionLimits) -> Option<Job> {
     Some(Job { inputs: picked.into_iter().map(|at| free[at].segment).collect() })
 }
 
-/// Most segments that lie over one moment; compressed ones, which do not overlap one another, count as one.
+/// Greatest number of segments that cover one moment. The compressed ones do not overlap one another and count as one.
 #[must_use]
 pub fn overlap(runs: &[RunFacts]) -> usize {
     let compressed = usize::from(runs.iter().any(|run| run.is_compressed));
@@ -75,16 +75,16 @@ pub fn overlap(runs: &[RunFacts]) -> usize {
     deepest(&free).len() + compressed
 }
 
-/// Whether putting these together (positions, ascending) keeps the order of arrival of rows with equal times.
+/// Whether a merge of these segments (positions, ascending) keeps the order of arrival of rows with equal times.
 #[must_use]
 pub fn keeps_arrival(runs: &[RunFacts], picked: &[usize]) -> bool {
     left_between(runs, picked).is_none()
 }
 
-/// Positions of the segments over the moment with the most of them, the earliest of several.
+/// Positions of the segments that cover the moment with the most segments; the earliest such moment.
 fn deepest(runs: &[RunFacts]) -> Vec<usize> {
     let span = |run: &RunFacts| run.time.unwrap_or((i64::MIN, i64::MAX));
-    // The most segments lie over a moment at which one begins.
+    // The greatest number is reached at a moment at which a segment begins.
     let mut starts: Vec<i64> = runs.iter().map(|run| span(run).0).collect();
     let mut ends: Vec<i64> = runs.iter().map(|run| span(run).1).collect();
     starts.sort_unstable();
@@ -103,9 +103,9 @@ fn deepest(runs: &[RunFacts]) -> Vec<usize> {
     (0..runs.len()).filter(|at| covers(&runs[*at])).collect()
 }
 
-/// Some of the segments over the deepest moment: neighbours by arrival, none of which is large beside the others. Merging
-/// a large one with little else is what rewrites rows again and again: the cheapest neighbours rewrote each row 40 times in
-/// a run of flushes over the same times; a test holds this rule below 6.
+/// Picks some of the segments over the deepest moment: neighbours by arrival, none of which is large beside the others.
+/// A merge of a large segment with little else rewrites its rows again and again. Merging the cheapest neighbours
+/// instead rewrote each row 40 times in a run of flushes over the same times; a test holds this rule below 6.
 fn pick_overlapping(runs: &[RunFacts], overlap_max: usize, limits: CompactionLimits) -> Option<Vec<usize>> {
     let over = deepest(runs);
     let surplus = over.len().checked_sub(overlap_max).filter(|surplus| *surplus > 0)?;
@@ -121,13 +121,13 @@ fn pick_overlapping(runs: &[RunFacts], overlap_max: usize, limits: CompactionLim
     windows.sort_by_cached_key(unevenness);
     let fitting = windows.into_iter().map(|window| closed(runs, window)).find(|picked| picked.len() <= fan_in_max);
     fitting.or_else(|| {
-        // Too much lies between. Neighbours can always be put together, and then less does.
+        // Too many segments arrived in between. A range without gaps can always be merged, and leaves fewer in between.
         let closest = over.windows(2).min_by_key(|pair| pair[1] - pair[0])?;
         Some((closest[0]..=closest[1]).take(fan_in_max).collect())
     })
 }
 
-/// The positions, with all that must come along so that the order of arrival stays.
+/// The positions, with all segments that must be added to keep the order of arrival.
 fn closed(runs: &[RunFacts], window: &[usize]) -> Vec<usize> {
     let mut picked = window.to_vec();
     while let Some(between) = left_between(runs, &picked) {
@@ -137,7 +137,7 @@ fn closed(runs: &[RunFacts], window: &[usize]) -> Vec<usize> {
     picked
 }
 
-/// A segment that is left out though it came between two picked ones and overlaps an earlier one.
+/// A segment that is not picked, although it arrived between two picked ones and overlaps the earlier one.
 fn left_between(runs: &[RunFacts], picked: &[usize]) -> Option<usize> {
     let (first, last) = (*picked.first()?, *picked.last()?);
     let is_overtaken =
@@ -152,8 +152,8 @@ fn overlaps(a: Option<(i64, i64)>, b: Option<(i64, i64)>) -> bool {
     }
 }
 
-/// The first neighbours that are all tiny, if they are too many for other jobs: what a file costs, not a row, makes these
-/// slow, and they come faster than sixteen at a time can go.
+/// The first neighbours that are all tiny, if they are too many for the other jobs. Each costs a reader an open file
+/// rather than rows, and they arrive faster than sixteen at a time can be merged.
 fn pick_tiny(runs: &[RunFacts], limits: CompactionLimits) -> Option<Vec<usize>> {
     let is_tiny = |at: &usize| runs[*at].bytes <= TINY_BYTES;
     let all: Vec<usize> = (0..runs.len()).collect();
@@ -197,7 +197,7 @@ mod tests {
         pick(runs, LIMITS).map_or(Vec::new(), |job| job.inputs.iter().map(|segment| segment.0).collect())
     }
 
-    /// What the chunk consists of after the job.
+    /// Segments of the chunk after the job.
     fn apply(runs: &[RunFacts], job: &Job, result: u64) -> Vec<RunFacts> {
         let is_input = |run: &RunFacts| job.inputs.contains(&run.segment);
         let inputs: Vec<RunFacts> = runs.iter().filter(|run| is_input(run)).copied().collect();
@@ -308,7 +308,7 @@ mod tests {
 
     #[test]
     fn rows_are_rewritten_a_few_times_only() {
-        // A flush a minute over the same times, and one after the other.
+        // A flush every minute: all over the same times, or one after another.
         for is_late in [true, false] {
             let (mut runs, mut written, count) = (Vec::new(), 0, 1000);
             for n in 0..count {

@@ -1,4 +1,4 @@
-//! A row group of an open segment, as scans hold it.
+//! A row group of an open segment, as scans use it.
 
 use std::rc::Rc;
 
@@ -14,12 +14,12 @@ use crate::visibility::View;
 pub(super) struct Piece<D: Disk> {
     pub reader: Rc<SegmentReader<D::File>>,
     pub row_group: usize,
-    /// Keeps the file from being removed.
+    /// Keeps the file from being deleted.
     pub segment: Rc<LiveSegment<D::File>>,
 }
 
 impl<D: Disk> Piece<D> {
-    /// Those of a segment that may have seen rows within the bounds.
+    /// The row groups of a segment that may have visible rows within the bounds.
     pub fn all(
         reader: &Rc<SegmentReader<D::File>>,
         segment: &Rc<LiveSegment<D::File>>,
@@ -50,6 +50,7 @@ impl<D: Disk> Piece<D> {
             schema,
             bounds,
             view: self.segment.run.is_none().then_some(view),
+            hidden: self.segment.hits.hidden(self.row_group, view),
             cache,
         }
     }

@@ -1,5 +1,5 @@
-//! Opening a shard: manifests first, then the log's records that no manifest holds, in order; then what a crash left
-//! behind is swept away.
+//! Opens a shard: loads the manifests, applies the log's records that no manifest covers, in order, and deletes what a
+//! crash left behind.
 //!
 //! | | found | a crash could have left it | then |
 //! |---|---|---|---|
@@ -8,9 +8,10 @@
 //! | C | records of a chunk without description, its removal later in the log | while it was removed | removed again |
 //! | D | records of a chunk without description or removal | no | damage |
 //! | E | a folder with segments, no manifest, not in the log | no | damage |
-//! | F | segments that the manifest does not name | while a flush or a rewrite ran, or before its inputs were removed | swept |
+//! | F | segments that the manifest does not name | during a flush or a rewrite, or before its cleanup | deleted |
 //! | G | a segment that the manifest names is missing | no | damage |
 //! | H | manifests, but no log | no | damage |
+//! | I | a chunk that had a manifest, as the log says, and has neither that nor a logged removal | no | damage |
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -18,18 +19,18 @@ use std::rc::Rc;
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use meridian_proto::ChunkId;
 use meridian_proto::ids::SegmentId;
 use meridian_proto::rows::decode_rows;
+use meridian_proto::{ChunkId, TransactionId, Ts};
 
 use super::chunk::{Chunk, ChunkState};
+use super::due::Due;
 use super::options::{RecoveryReport, ShardOptions};
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout::{self, MANIFEST_NAME, TEMPORARY_SUFFIX};
 use crate::manifest::{self, ManifestOwner};
 use crate::memtable;
-use crate::pace::Signal;
 use crate::record::{Body, RowsBody};
 use crate::segment::SegmentReader;
 use crate::wal::{Owner, Wal, WalEntry, WalOptions, WalReport};
@@ -38,16 +39,27 @@ pub(super) struct Recovered<D: Disk> {
     pub wal: Wal<D>,
     pub chunks: BTreeMap<ChunkId, Rc<Chunk<D>>>,
     pub report: RecoveryReport,
+    pub past: Past,
+}
+
+/// Facts from the log about transactions that an older release may have left without a chunk that decides them.
+#[derive(Debug, Default)]
+pub struct Past {
+    /// Whether an older release wrote part of the log, and may have dropped the holder of a stage without passing on
+    /// its decision.
+    pub is_old: bool,
+    /// Outcomes that chunks knew before they were removed.
+    pub outcomes: BTreeMap<TransactionId, Option<Ts>>,
 }
 
 pub(super) async fn recover<D: Disk>(
     disk: &D,
     options: &ShardOptions,
-    left: &Rc<Signal>,
+    due: &Rc<Due>,
 ) -> Result<Recovered<D>, EngineError> {
     let chunks_directory = layout::chunks_directory(&options.directory);
     disk.create_directory(&chunks_directory).await?;
-    // A folder whose own name a power cut takes away takes all that is in it along.
+    // If a power cut took away the name of this folder, everything in it would be lost.
     if let Some(above) = options.directory.parent().filter(|above| !above.as_os_str().is_empty()) {
         disk.sync_directory(above).await?;
     }
@@ -56,8 +68,9 @@ pub(super) async fn recover<D: Disk>(
         chunks: BTreeMap::new(),
         unknown: BTreeMap::new(),
         removed: BTreeSet::new(),
+        outcomes: BTreeMap::new(),
         rows: 0,
-        left: Rc::clone(left),
+        due: Rc::clone(due),
     };
     let folders = load_manifests(disk, options, &chunks_directory, &mut recovery).await?;
     refuse_missing_log(disk, options, &recovery).await?;
@@ -78,8 +91,10 @@ pub(super) async fn recover<D: Disk>(
     for folder in folders {
         sweep(disk, &chunks_directory, folder, &recovery).await?;
     }
+    refuse_lost_chunks(&chunks_directory, &found.listed, &recovery)?;
+    let past = Past { is_old: found.is_old, outcomes: std::mem::take(&mut recovery.outcomes) };
     let report = recovery.report(found);
-    Ok(Recovered { wal, chunks: recovery.chunks, report })
+    Ok(Recovered { wal, chunks: recovery.chunks, report, past })
 }
 
 /// Row A. Returns the numbers of all chunk folders.
@@ -95,17 +110,19 @@ async fn load_manifests<D: Disk>(
         folders.push(chunk);
         let directory = chunks_directory.join(name);
         let owner = ManifestOwner { cluster: options.cluster, node: options.node, chunk };
-        // The manifest that is read is the one that a power cut leaves.
+        // Synced first, so that the manifest that is read here is the one that survives a power cut.
         disk.sync_directory(&directory).await?;
         if let Some(manifest) = manifest::load(disk, &directory, owner).await? {
-            // A newer release that has written segments has written the newest one.
+            // If a newer release has written segments, the newest segment is one of them.
             if let Some(newest) = manifest.segments.iter().map(|segment| segment.segment).max() {
                 SegmentReader::refuse_newer(disk, &directory, SegmentId(newest)).await?;
             }
             let state = ChunkState::restore(chunk, &manifest).ok_or_else(|| {
                 EngineError::corruption(&directory.join(MANIFEST_NAME), 0, "a column has an unknown type")
             })?;
-            recovery.chunks.insert(chunk, Chunk::new(chunk, directory, state, &recovery.left));
+            let restored = Chunk::new(chunk, directory, state, &recovery.due);
+            restored.has_manifest.set(true);
+            recovery.chunks.insert(chunk, restored);
         }
     }
     Ok(folders)
@@ -128,13 +145,31 @@ async fn refuse_missing_log<D: Disk>(
     Ok(())
 }
 
+/// Row I: without the log's list, a chunk whose folder is lost would come back as an empty one.
+fn refuse_lost_chunks<D: Disk>(
+    chunks_directory: &Path,
+    listed: &BTreeSet<ChunkId>,
+    recovery: &Recovery<D>,
+) -> Result<(), EngineError> {
+    let has_manifest = |id: &ChunkId| recovery.chunks.get(id).is_some_and(|chunk| chunk.has_manifest.get());
+    let lost = listed.iter().find(|id| !recovery.removed.contains(id) && !has_manifest(id));
+    match lost {
+        None => Ok(()),
+        Some(id) => {
+            let path = chunks_directory.join(id.to_string()).join(MANIFEST_NAME);
+            Err(EngineError::corruption(&path, 0, "the chunk's manifest is missing; the log says that it was there"))
+        }
+    }
+}
+
 struct Recovery<D: Disk> {
     chunks: BTreeMap<ChunkId, Rc<Chunk<D>>>,
-    /// Chunks with records that nothing described so far, with the first log file of each.
+    /// Chunks that have records but no description so far, with the first log file of each.
     unknown: BTreeMap<ChunkId, u64>,
     removed: BTreeSet<ChunkId>,
+    outcomes: BTreeMap<TransactionId, Option<Ts>>,
     rows: u64,
-    left: Rc<Signal>,
+    due: Rc<Due>,
 }
 
 impl<D: Disk> Recovery<D> {
@@ -143,7 +178,10 @@ impl<D: Disk> Recovery<D> {
         match &entry.record.body {
             Body::Removed => {
                 // Row C.
-                self.chunks.remove(&id);
+                if let Some(chunk) = self.chunks.remove(&id) {
+                    let state = chunk.state.borrow();
+                    self.outcomes.extend(state.replica.decisions().map(|(id, commit, _)| (id, commit)));
+                }
                 self.unknown.remove(&id);
                 self.removed.insert(id);
                 return Ok(());
@@ -151,7 +189,7 @@ impl<D: Disk> Recovery<D> {
             Body::Spec(spec) if entry.record.lsn.0 == 0 && !self.chunks.contains_key(&id) => {
                 // Row B.
                 let state = ChunkState::fresh(id, spec);
-                let chunk = Chunk::new(id, layout::chunk_directory(directory, id), state, &self.left);
+                let chunk = Chunk::new(id, layout::chunk_directory(directory, id), state, &self.due);
                 self.chunks.insert(id, chunk);
             }
             _ => {}
@@ -180,7 +218,7 @@ impl<D: Disk> Recovery<D> {
     }
 }
 
-/// Folds one record; returns the rows that entered.
+/// Applies one record; returns the number of its rows.
 fn replay_into<D: Disk>(state: &mut ChunkState<D>, entry: &WalEntry) -> Result<u64, String> {
     let effects = state.replica.replay(&entry.record)?;
     let Some(effects) = effects else {
@@ -216,7 +254,7 @@ fn decode<D: Disk>(state: &ChunkState<D>, body: &RowsBody, entry: &WalEntry) -> 
     Ok((batch, bytes))
 }
 
-/// Rows E, F, G: makes the folder hold what its manifest names.
+/// Rows E, F, G: leaves only the files in the folder that its manifest names.
 async fn sweep<D: Disk>(
     disk: &D,
     chunks_directory: &Path,
@@ -236,7 +274,7 @@ async fn sweep<D: Disk>(
     };
     let named: BTreeSet<String> = {
         let state = chunk.state.borrow();
-        // Runs that the log discarded stay until the next manifest no longer names them.
+        // Runs that the log has discarded stay until the next manifest no longer names them.
         let all = state.segments.iter().chain(&state.garbage);
         all.map(|segment| layout::segment_name(segment.stored.id())).collect()
     };
@@ -252,7 +290,7 @@ async fn sweep<D: Disk>(
     Ok(())
 }
 
-/// Removes a chunk's folder, the manifest first: without it the rest is nothing.
+/// Deletes a chunk's folder, the manifest first: without it the other files mean nothing.
 pub(super) async fn remove_folder<D: Disk>(disk: &D, chunks_directory: &Path, id: ChunkId) -> Result<(), EngineError> {
     let directory = chunks_directory.join(id.to_string());
     let mut names = match disk.list(&directory).await {

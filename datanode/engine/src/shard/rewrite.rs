@@ -1,16 +1,16 @@
-//! Rewrites segments of a chunk into new ones: for compaction, compression and back. Streams within
-//! [`super::ShardOptions::rewrite_bytes_max`]; inputs that are too many for it are put together in several rounds, those
-//! sorted in another way are sorted first.
+//! Rewrites segments of a chunk into new ones, for compaction, compression and decompression. The work streams within
+//! [`super::ShardOptions::rewrite_bytes_max`]. Inputs that are too many for this budget are merged in several rounds,
+//! and inputs in another order are sorted first.
 //!
-//! New files are written and synced, then the manifest is replaced by one that names them instead of the inputs, then
-//! readers go over, then the inputs' files go when their last reader is done. A crash anywhere leaves the old or the new
-//! manifest with all its files; what is left over is swept at the next start.
+//! New files are written and synced. Then the manifest is replaced by one that names them instead of the inputs, and
+//! readers switch to them. The inputs' files are deleted after their last reader. A crash at any point leaves the old
+//! or the new manifest with all its files; the next start deletes the others.
 //!
-//! A rewrite works from what the manifest on disk holds and never from the log: nothing unacknowledged or undecided gets
-//! into a segment (R8), and the manifest's position in the log stays as it is.
+//! A rewrite works from the manifest on disk and never from the log. So nothing unacknowledged or undecided gets into a
+//! segment (R8), and the manifest's position in the log stays as it is.
 
 use std::cell::RefCell;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,6 +23,7 @@ use super::Inner;
 use super::chunk::{Chunk, LiveSegment};
 use super::flush::{stored, wait_at_most};
 use super::merge::{Cursor, GroupRows, Merge, MergeTarget, Source, gathered};
+use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::manifest::{self, CompressionV2, ManifestOwner, SegmentV2};
@@ -33,23 +34,25 @@ use crate::segment::{
     self, SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, SegmentSummary,
 };
 
-/// Rows of a new segment, about: a chunk of 100 million rows is four files.
+/// Rows of a new segment, about: a chunk of 100 million rows has four files.
 const SEGMENT_ROWS: usize = 32 << 20;
-/// Rows gathered at once after sorting.
+/// Rows gathered into one batch after a sort.
 const GATHER_ROWS: usize = 8192;
-/// How long a rewrite stands back per batch of rows while memory for writes is short. It still goes on, since the flush
-/// of more segments would only add to its work.
+/// Longest pause of a rewrite before each batch while memory for writes is short. The rewrite still proceeds, since
+/// flushes of more segments would only add to its work.
 const STAND_BACK: Duration = Duration::from_millis(20);
 
-/// Segments to be rewritten, in order of arrival, and how.
+/// Segments to rewrite, in order of arrival, and how.
 pub struct Rewrite<D: Disk> {
     pub chunk: Rc<Chunk<D>>,
     pub inputs: Vec<Rc<LiveSegment<D::File>>>,
     pub order: RowOrder,
     pub is_compressed: bool,
+    /// Deletions whose rows are left out.
+    pub purged: Rc<[Rc<Deletion>]>,
 }
 
-/// What the switch does to the chunk's compression.
+/// Change that a rewrite makes to the chunk's compression settings.
 pub enum CompressionChange {
     Keep,
     Set(CompressionV2),
@@ -57,14 +60,15 @@ pub enum CompressionChange {
 }
 
 impl<D: Disk> Inner<D> {
-    /// Writes new segments from the inputs and makes them the chunk's. The chunk's `rewriting` is held.
+    /// Writes new segments from the inputs and replaces the inputs by them. The caller has locked the chunk's
+    /// `rewriting`.
     pub async fn rewrite(
         &self,
         rewrite: &Rewrite<D>,
         compression: CompressionChange,
     ) -> Result<Vec<SegmentV2>, EngineError> {
         let fresh = match self.write_rewritten(rewrite, false).await {
-            // Written by a release that sorted in another way.
+            // An older release sorted the rows in another way.
             Err(EngineError::OutOfOrder { .. }) => self.write_rewritten(rewrite, true).await?,
             written => written?,
         };
@@ -75,7 +79,7 @@ impl<D: Disk> Inner<D> {
     async fn write_rewritten(&self, rewrite: &Rewrite<D>, sort_all: bool) -> Result<Vec<SegmentV2>, EngineError> {
         let work = Work::new(self, rewrite)?;
         let written = work.run(rewrite, sort_all).await;
-        // What was written in between goes; after an error everything.
+        // Segments of intermediate rounds are deleted; after an error, all new segments are.
         let kept: Vec<SegmentId> = written.iter().flatten().map(|summary| summary.segment).collect();
         let begun = work.begun.take();
         self.discard(&rewrite.chunk, begun.into_iter().filter(|segment| !kept.contains(segment))).await;
@@ -86,7 +90,8 @@ impl<D: Disk> Inner<D> {
         Ok(written?.iter().map(of).collect())
     }
 
-    /// One step for readers and for the disk: the new segments stand where the last input stood.
+    /// Replaces the inputs by the new segments in one step, for readers and on disk. The new segments take the place of
+    /// the last input.
     async fn switch_rewritten(
         &self,
         rewrite: &Rewrite<D>,
@@ -100,7 +105,7 @@ impl<D: Disk> Inner<D> {
             return Err(EngineError::Interrupted("the chunk is removed"));
         }
         let owner = ManifestOwner { cluster: self.options.cluster, node: self.options.node, chunk: chunk.id };
-        // As it stands, so that nothing of the log gets in that no flush has brought in.
+        // The manifest comes from disk, not from memory: memory may contain log records that no flush has written yet.
         let missing = || EngineError::corruption(&chunk.directory, 0, "the manifest is missing");
         let mut manifest = manifest::load(&self.disk, &chunk.directory, owner).await?.ok_or_else(missing)?;
         let inputs: Vec<SegmentId> = rewrite.inputs.iter().map(|input| input.stored.id()).collect();
@@ -126,7 +131,7 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    /// Lets go of the inputs, whose files are removed now or when their last reader is done.
+    /// Releases the inputs, whose files are deleted now or after their last reader.
     pub async fn finish_rewrite(&self, rewrite: Rewrite<D>) -> Result<(), EngineError> {
         let chunk = Rc::clone(&rewrite.chunk);
         drop(rewrite);
@@ -134,7 +139,8 @@ impl<D: Disk> Inner<D> {
         self.remove_leftovers(&chunk).await
     }
 
-    /// Before each batch of a rewrite: gives way to whatever is more urgent.
+    /// Lets more urgent work run before each batch of a rewrite, and stops the rewrite when the chunk or the shard
+    /// ends.
     async fn give_way(&self, chunk: &Chunk<D>) -> Result<(), EngineError> {
         breathe().await;
         if chunk.is_leaving.get() {
@@ -150,7 +156,7 @@ impl<D: Disk> Inner<D> {
     }
 }
 
-/// Puts the new ones where the last of the old ones stood and takes the old ones out; false when one is not there.
+/// Replaces the old items by the new ones, at the place of the last old item; false when an old item is missing.
 fn replace<T: Clone>(list: &mut Vec<T>, old: &[SegmentId], id: impl Fn(&T) -> SegmentId, new: &[T]) -> bool {
     let is_old = |item: &T| old.contains(&id(item));
     if list.iter().filter(|item| is_old(item)).count() != old.len() {
@@ -178,8 +184,11 @@ impl<'a, D: Disk> Work<'a, D> {
         let mut state = rewrite.chunk.state.borrow_mut();
         let schema = Arc::clone(&state.schema);
         let keys = Keys::new(&rewrite.order, &schema).map_err(|error| EngineError::Rows(error.to_string()))?;
-        // From here on older snapshots are refused: they would not find the versions any more.
-        state.history_upto = state.history_upto.max(inner.horizon.get());
+        // From now on older snapshots are refused, since they could not tell the row versions apart any more. Deletions
+        // find their rows by commit timestamps, so the timestamps that they need are kept.
+        let deleted = state.deletions.iter().map(|(_, deletion)| deletion.snapshot).min();
+        let horizon = deleted.map_or(inner.horizon.get(), |seen| seen.min(inner.horizon.get()));
+        state.history_upto = state.history_upto.max(horizon);
         Ok(Self {
             inner,
             chunk: &rewrite.chunk,
@@ -195,7 +204,15 @@ impl<'a, D: Disk> Work<'a, D> {
         for input in &rewrite.inputs {
             let inner = self.inner;
             let reader = input.reader(&inner.disk, self.chunk, inner.options.cluster, &inner.opened).await?;
-            let source = Source { reader, commit: input.commit.get().filter(|_| input.run.is_some()) };
+            let gone = if input.run.is_some() || !rewrite.purged.is_empty() {
+                let deletions = self.chunk.state.borrow().chunk_deletions();
+                input.find_hits(&reader, &self.target.schema, &deletions).await?;
+                input.hits.to_leave_out(input.run.map(|(transaction, _)| transaction), &rewrite.purged)
+            } else {
+                BTreeMap::new()
+            };
+            let commit = input.commit.get().filter(|_| input.run.is_some());
+            let source = Source { reader, commit, gone: Rc::new(gone) };
             if sort_all || input.stored.order.order() != rewrite.order {
                 sources.extend(self.sort(&source).await?);
             } else {
@@ -205,7 +222,7 @@ impl<'a, D: Disk> Work<'a, D> {
         self.merge_all(sources).await
     }
 
-    /// Puts neighbours together, as many as fit into memory, until all of them do.
+    /// Merges neighbouring sources, as many at a time as fit into memory, until the rest fits into one merge.
     async fn merge_all(&self, mut sources: VecDeque<Source<D::File>>) -> Result<Vec<SegmentSummary>, EngineError> {
         loop {
             let mut merged = VecDeque::new();
@@ -229,8 +246,8 @@ impl<'a, D: Disk> Work<'a, D> {
         }
     }
 
-    /// Takes sources from the front: two, then as many as the budget allows. Row groups of a segment are of about one
-    /// size, so that the first one tells what each takes.
+    /// Opens sources from the front: two, and then as many as the budget allows. The row groups of a segment have about
+    /// the same size, so the first one tells how much memory each takes.
     async fn open_fitting(&self, sources: &mut VecDeque<Source<D::File>>) -> Result<Vec<Cursor<D::File>>, EngineError> {
         let budget = self.inner.options.rewrite_bytes_max / 2;
         let (mut cursors, mut bytes) = (Vec::new(), 0);
@@ -292,10 +309,10 @@ impl<'a, D: Disk> Work<'a, D> {
     async fn reopen(&self, segment: SegmentId) -> Result<Source<D::File>, EngineError> {
         let expected = SegmentExpectation { cluster: self.inner.options.cluster, chunk: self.chunk.id, segment };
         let reader = SegmentReader::open(&self.inner.disk, &self.chunk.directory, expected).await?;
-        Ok(Source { reader: Rc::new(reader), commit: None })
+        Ok(Source { reader: Rc::new(reader), commit: None, gone: Rc::default() })
     }
 
-    /// The same rows as sorted segments, each as long as memory allows.
+    /// Sorts the rows of a source into new segments, each as long as memory allows.
     async fn sort(&self, source: &Source<D::File>) -> Result<Vec<Source<D::File>>, EngineError> {
         let budget = self.inner.options.rewrite_bytes_max / 2;
         let (mut sorted, mut groups, mut bytes) = (Vec::new(), Vec::new(), 0);

@@ -1,6 +1,6 @@
-//! A scan of several chunks whose rows come out in an order: a merge of what is sorted in itself. Sources stand in a heap
-//! by the least key that they may still have; one is opened, or read on, only when it is the least, so that a reader who
-//! wants few rows reads few. Rows that no other source has anything between are passed on as slices.
+//! A scan of several chunks in one order: a merge of sources that are sorted in themselves. A heap contains the sources
+//! by the least key that each may still have. A source is opened, or read further, only when its key is the least, so a
+//! reader that wants few rows causes few reads. Rows that no other source interrupts are passed on as slices.
 
 mod fresh;
 mod loose;
@@ -26,7 +26,7 @@ pub(super) use self::part::Part;
 use self::rows::SeriesRows;
 use self::stretch::{Key, Stretch, Taken, gathered};
 use super::Inner;
-use super::budget::{Permit, ScanBudget};
+use super::budget::{Permit, ScanMemory};
 use super::chunk::LiveSegment;
 use super::open::OpenSegments;
 use super::piece::Piece;
@@ -39,48 +39,48 @@ use crate::pace::{self, breathe_reading};
 use crate::scan::{BATCH_ROWS_MAX, Scan, ScanStatistics, SortColumn};
 use crate::segment::ReadAhead;
 
-/// Decoded rows that wait in all sources together, about. 16 MiB are 40 Ki rows of 400 bytes.
+/// Memory of the decoded rows that wait in all sources together, about. 16 MiB are 40 Ki rows of 400 bytes.
 const WAITING_BYTES_MAX: usize = 16 << 20;
-/// Rows of a source that are read at once: few at first, for those who want few, then more from time to time.
+/// Rows that a source reads at once: few at first, for queries that want few rows, then twice as many each time.
 const LOAD_ROWS_MIN: usize = 1024;
 const LOAD_ROWS_MAX: usize = 64 << 10;
-/// Rows that are read at once where there is memory for no more.
+/// Least number of rows read at once, however short memory is.
 const LOAD_ROWS_LEAST: usize = 256;
-/// Rows of the first batch; the next ones are longer.
+/// Rows of the first batch; later batches are longer.
 const FIRST_ROWS: usize = 1024;
-/// Rows of a batch while a write is waited for: what a plan makes of more of them holds it up.
+/// Most rows of a batch while somebody waits for a write: the plan's work on a longer batch would delay the write.
 const ROWS_BESIDE_WRITES: usize = 2048;
-/// Reads without handing anything out: some 10 ms.
+/// Reads without a result after which an empty batch is returned: some 10 ms.
 const STEPS_MAX: usize = 16;
-/// Rows that are read at once by then: who wanted few has them.
+/// Read-ahead begins when a source loads this many rows at a time. A query that wanted few rows has ended by then.
 const AHEAD_ROWS_MIN: usize = 4 * LOAD_ROWS_MIN;
 
-/// A scan of some chunks in an order.
+/// A scan of several chunks in one order.
 pub struct SortedScan {
-    /// All of the same columns, among which are those of the order.
+    /// Scans of the same columns, which include those of the order.
     pub scans: Vec<Scan>,
     pub order: Vec<SortColumn>,
-    /// Of series that one of them leaves out no row is wanted.
+    /// A series that any predicate excludes is skipped.
     pub predicates: Rc<Vec<SeriesPredicate>>,
 }
 
 pub struct SortedStream<D: Disk = GlommioDisk> {
     reading: Reading<D>,
     sources: Vec<Source<D>>,
-    /// Sources that are not at their end, by the least key that they may have.
+    /// Sources that have rows left, by the least key that each may have.
     least: BinaryHeap<Reverse<(Key, usize)>>,
-    /// Pages of a source that was to come next, and which one.
+    /// Pages that were read ahead, with the number of their source.
     ahead: Option<(usize, ReadAhead)>,
-    /// What the next batch is made of.
+    /// Rows for the next batch.
     taken: Vec<Taken>,
     taken_rows: usize,
     ready: VecDeque<RecordBatch>,
     batch_rows: usize,
-    /// Rows of the batch that is being put together.
+    /// Number of rows at which the next batch is complete.
     target_rows: usize,
 }
 
-/// What all sources share.
+/// State that all sources share.
 struct Reading<D: Disk> {
     disk: D,
     opened: Rc<OpenSegments<D::File>>,
@@ -90,16 +90,16 @@ struct Reading<D: Disk> {
     sorted_by: Rc<SortedBy>,
     projected: SchemaRef,
     row_bytes: usize,
-    budget: Rc<ScanBudget>,
+    held: Rc<ScanMemory>,
     permit: Option<Permit>,
     waiting_bytes: usize,
-    /// Sources that hold them.
+    /// Number of sources with rows that wait.
     waiting_sources: usize,
     load_rows: usize,
     statistics: ScanStatistics,
 }
 
-/// Something that is sorted in itself: rows that were read, and the rest.
+/// A source that is sorted in itself: rows that were read, and the rest.
 struct Source<D: Disk> {
     stretches: VecDeque<Stretch>,
     rest: Rest<D>,
@@ -130,7 +130,7 @@ impl<D: Disk> SortedStream<D> {
             projected: Arc::new(Schema::new(fields.collect::<Vec<_>>())),
             row_bytes: row_bytes(&first.columns),
             parts: parts.into_iter().map(Rc::new).collect(),
-            budget: Rc::clone(&inner.scan_budget),
+            held: ScanMemory::new(&inner.scan_budget),
             permit: None,
             waiting_bytes: 0,
             waiting_sources: 0,
@@ -155,13 +155,21 @@ impl<D: Disk> SortedStream<D> {
         Ok(stream)
     }
 
+    /// Counts the stream's memory as part of a larger scan's.
+    #[must_use]
+    pub fn counted_in(mut self, memory: &Rc<ScanMemory>) -> Self {
+        self.reading.held = Rc::clone(memory);
+        self
+    }
+
     /// The Arrow schema of the batches.
     #[must_use]
     pub fn schema(&self) -> SchemaRef {
         self.reading.projected.clone()
     }
 
-    /// The next rows, at most `batch_rows` of them. An empty batch, now and then, only lets the caller give up.
+    /// The next rows, at most `batch_rows` of them. Now and then the batch is empty, so that the caller can stop the
+    /// scan.
     pub async fn next(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         let mut steps = 0;
         loop {
@@ -215,7 +223,7 @@ impl<D: Disk> SortedStream<D> {
         self.sources.push(Source { stretches: VecDeque::new(), rest });
     }
 
-    /// Damage ends the scan: no partial answers.
+    /// Ends the scan after a failure: no partial answers.
     fn give_up(&mut self, refusal: Refusal) -> Refusal {
         self.least.clear();
         self.ahead = None;
@@ -224,7 +232,7 @@ impl<D: Disk> SortedStream<D> {
         self.taken_rows = 0;
         self.ready.clear();
         self.reading.permit = None;
-        refusal
+        self.reading.parts.iter().fold(refusal, |refusal, part| part.chunk.explain(refusal))
     }
 
     fn take_ready(&mut self) -> Option<RecordBatch> {
@@ -246,7 +254,7 @@ impl<D: Disk> SortedStream<D> {
         Ok(())
     }
 
-    /// Takes rows from the source that has the least key, or reads on there; true when it has read.
+    /// Takes rows from the source with the least key, or reads further there; true when it has read.
     async fn step(&mut self) -> Result<bool, Refusal> {
         let Some(Reverse((_, at))) = self.least.pop() else { return Ok(false) };
         let has_read = self.sources[at].stretches.is_empty();
@@ -265,13 +273,14 @@ impl<D: Disk> SortedStream<D> {
         if let Some(bound) = self.sources[at].bound() {
             self.least.push(Reverse((bound, at)));
         } else {
-            // What it holds is needed no longer.
+            // Releases the file, which is needed no longer.
             self.sources[at].rest = Rest::Nothing;
         }
         Ok(has_read)
     }
 
-    /// Has the disk read for the row group that comes next while one is decoded. What fails is told when its turn comes.
+    /// Reads pages of the next row group from disk while the current one is decoded. An error is ignored here, because
+    /// the row group's own read will report it.
     fn read_ahead(&self) -> impl Future<Output = Option<(usize, ReadAhead, u64)>> + use<D> {
         let next = self.least.peek().map(|Reverse((_, next))| *next);
         let is_known = |next: &usize| self.ahead.as_ref().is_some_and(|(source, _)| source == next);
@@ -291,7 +300,7 @@ impl<D: Disk> SortedStream<D> {
         }
     }
 
-    /// Takes what no other source may have anything before.
+    /// Takes the rows that no row of another source can precede.
     async fn take_from(&mut self, at: usize) -> Result<(), Refusal> {
         let other = self.least.peek().map(|Reverse((key, _))| key);
         let Some(stretch) = self.sources[at].stretches.front_mut() else { return Ok(()) };
@@ -340,7 +349,7 @@ impl<D: Disk> SortedStream<D> {
 }
 
 impl<D: Disk> Source<D> {
-    /// The least key that it may still have; `None` at its end.
+    /// Least key that the source may still have; `None` at its end.
     fn bound(&self) -> Option<Key> {
         if let Some(stretch) = self.stretches.front() {
             return Some(stretch.least_key());
@@ -359,6 +368,7 @@ impl<D: Disk> Reading<D> {
     /// The row groups of a segment that may have rows within the bounds.
     async fn open(&mut self, part: &Part<D>, segment: Rc<LiveSegment<D::File>>) -> Result<Vec<Piece<D>>, EngineError> {
         let reader = segment.reader(&self.disk, &part.chunk, part.cluster, &self.opened).await?;
+        segment.find_hits(&reader, &part.schema, &part.deletions).await?;
         let pieces = part.pieces(&reader, &segment);
         self.statistics.row_groups_pruned += (reader.row_groups().len() - pieces.len()) as u64;
         if pieces.is_empty() {
@@ -379,13 +389,13 @@ impl<D: Disk> Reading<D> {
         })
     }
 
-    /// Rows to be read at once, now that so much is in memory: a fair part of what all sources may hold. Waits for memory at
-    /// first.
+    /// Number of rows to read at once: a fair share of the memory that all sources may use. Only the first call waits
+    /// for memory.
     async fn rows_wanted(&mut self) -> Result<usize, Refusal> {
         if self.permit.is_none() {
-            self.permit = Some(self.budget.take(self.row_bytes * self.load_rows).await?);
+            self.permit = Some(self.held.take(self.row_bytes * self.load_rows).await?);
         }
-        let left = WAITING_BYTES_MAX.saturating_sub(self.waiting_bytes).min(self.budget.bytes_left()) / 2;
+        let left = WAITING_BYTES_MAX.saturating_sub(self.waiting_bytes).min(self.held.bytes_left()) / 2;
         let part = WAITING_BYTES_MAX / (self.waiting_sources + 2);
         let wanted = self.load_rows.min(left.min(part) / self.row_bytes);
         self.load_rows = (self.load_rows * 2).min(LOAD_ROWS_MAX);

@@ -1,7 +1,7 @@
-//! A full disk: the shard becomes read-only, and writes again by itself when there is space.
+//! A full disk makes the shard read-only. The shard accepts writes again by itself when there is space.
 //!
-//! Reads go on, and so does what is small and gives space back later, decisions and removals, as long as the log file in
-//! use has room. Rows are refused at once (53100) instead of failing on the disk one after another.
+//! Reads continue. So do decisions and removals, which are small and free space later, as long as the active log file
+//! has room. Rows are refused at once (53100) instead of failing on the disk one after another.
 
 use std::rc::Rc;
 
@@ -12,19 +12,19 @@ use crate::disk::{self, Disk, DiskError, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
 
-/// So much must be free before rows are taken again: a flush wants more than the log's next batch, and a shard that turns
-/// with every freed block helps nobody.
+/// Space that must be free before rows are accepted again. A flush needs more than the log's next batch, and a shard
+/// that changes its state with every freed block helps nobody.
 const FREE_BYTES_MIN: u64 = 4 << 20;
-/// Swept at the next start when it is left behind.
+/// Has the suffix of temporary files: the next start deletes a file that is left behind.
 const TRIAL_NAME: &str = "space.tmp";
 
 impl<D: Disk> Inner<D> {
-    /// A full disk made the shard read-only; it looks every tick whether there is space again.
+    /// Whether a full disk has made the shard read-only. A read-only shard looks for free space at every tick.
     pub fn is_read_only(&self) -> bool {
         self.is_disk_full.get()
     }
 
-    /// Takes note of an error for want of space.
+    /// Makes the shard read-only if the error says that the disk is full.
     pub fn note_space(&self, error: &EngineError) {
         if error.is_disk_full() && !self.is_disk_full.replace(true) {
             warn!(shard = %self.options.shard, %error, "the shard is read-only until there is space again");
@@ -33,7 +33,7 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    /// Writes again when there is space for the log and for a small file.
+    /// Makes the shard writable when there is space for the log and for a small file.
     pub async fn look_for_space(self: &Rc<Self>) {
         match self.try_space().await {
             Ok(()) => {
@@ -53,7 +53,7 @@ impl<D: Disk> Inner<D> {
         }
         let path = layout::wal_directory(&self.options.directory).join(TRIAL_NAME);
         let tried = self.try_file(&path).await;
-        // Gives the space back; one that was not made is not there.
+        // Frees the space. The removal fails if the file could not be created.
         let _ = self.disk.remove(&path).await;
         Ok(tried?)
     }
@@ -61,7 +61,7 @@ impl<D: Disk> Inner<D> {
     async fn try_file(&self, path: &std::path::Path) -> Result<(), DiskError> {
         let file = self.disk.create(path).await?;
         disk::fill_zero(&file, 0, FREE_BYTES_MIN).await?;
-        // Not synced for its contents: some file systems find out only now.
+        // Synced only to test the space: some file systems notice a lack of it not before the sync.
         file.sync().await
     }
 }

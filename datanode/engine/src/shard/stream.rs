@@ -1,5 +1,5 @@
-//! A scan of one chunk: its visible rows, from segments, then from memory. The list of sources is taken when the scan
-//! begins; order is not promised.
+//! A scan of one chunk: its visible rows, from segments, then from memory. The sources are fixed when the scan begins.
+//! The order of the rows is not promised.
 
 use std::cmp::Reverse;
 use std::collections::VecDeque;
@@ -14,8 +14,9 @@ use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ClusterId, Refusal};
 
 use super::Inner;
-use super::budget::{Permit, ScanBudget};
+use super::budget::{Permit, ScanMemory};
 use super::chunk::{Chunk, LiveSegment};
+use super::hidden::ChunkDeletions;
 use super::open::OpenSegments;
 use super::piece::Piece;
 use crate::disk::{Disk, GlommioDisk};
@@ -27,27 +28,27 @@ use crate::segment::ReadAhead;
 use crate::statistics::Facts;
 use crate::visibility::{Outcome, View};
 
-/// Batches with fewer rows wait for more.
+/// Batches with fewer rows are joined with the next ones.
 const SMALL_ROWS: usize = 256;
-/// Rows of a batch while a write is waited for: what a plan makes of more of them holds it up.
+/// Most rows of a batch while somebody waits for a write: the plan's work on a longer batch would delay the write.
 const ROWS_BESIDE_WRITES: usize = 2048;
-/// Row groups read without handing anything out: some 10 ms.
+/// Reads without a result after which an empty batch is returned: some 10 ms.
 const STEPS_MAX: usize = 16;
 
 pub struct ScanStream<D: Disk = GlommioDisk> {
     disk: D,
     cluster: ClusterId,
     opened: Rc<OpenSegments<D::File>>,
-    budget: Rc<ScanBudget>,
-    /// Memory of the row group in hand.
+    held: Rc<ScanMemory>,
+    /// Memory of the row group that was read last.
     permit: Option<Permit>,
     chunk: Rc<Chunk<D>>,
     view: View,
     schema: std::sync::Arc<TableSchema>,
-    /// What is read, in the order wanted.
+    /// Columns to read, in the order in which they are returned.
     columns: Vec<Column>,
     projected: SchemaRef,
-    /// Of a decoded row, about.
+    /// Estimated bytes of a decoded row.
     row_bytes: usize,
     bounds: Vec<Bound>,
     any_of: Vec<Vec<Bound>>,
@@ -55,13 +56,14 @@ pub struct ScanStream<D: Disk = GlommioDisk> {
     want: Want,
     cache: Rc<LeafCache<D::File>>,
     segments: VecDeque<Rc<LiveSegment<D::File>>>,
-    /// Row groups to be read, in this order.
+    deletions: ChunkDeletions,
+    /// Row groups to read, in this order.
     pieces: VecDeque<Piece<D>>,
-    /// Pages of the first of them.
+    /// Pages read ahead for the first of these row groups.
     ahead: Option<ReadAhead>,
-    /// Everything was read.
+    /// Whether everything was read.
     is_drained: bool,
-    /// Visible and projected, waiting to be handed out.
+    /// Visible and projected rows that were not returned yet.
     ready: VecDeque<RecordBatch>,
     memory: Vec<RecordBatch>,
     facts: Option<Facts>,
@@ -81,11 +83,14 @@ impl<D: Disk> ScanStream<D> {
         let (seen, unseen): (Vec<_>, Vec<_>) =
             state.segments.iter().cloned().partition(|segment| segment.may_be_seen(&view));
         let mut memory = Vec::new();
+        let deleted = state.seen_deletions(&view);
         if let Some(frozen) = &state.frozen {
-            memory.extend(frozen.contents.visible(&view, &scan.columns, |of| frozen.outcome(of)).map_err(rows)?);
+            let visible = frozen.contents.visible(&view, &scan.columns, &deleted, |of| frozen.outcome(of));
+            memory.extend(visible.map_err(rows)?);
         }
         let contents = state.memtable.contents();
-        memory.extend(contents.visible(&view, &scan.columns, |_| Outcome::Undecided).map_err(rows)?);
+        memory.extend(contents.visible(&view, &scan.columns, &deleted, |_| Outcome::Undecided).map_err(rows)?);
+        let deletions = state.chunk_deletions();
         let frozen_rows = state.frozen.as_ref().map_or(0, |frozen| frozen.rows());
         let statistics = ScanStatistics {
             rows_scanned: state.memtable.rows() + frozen_rows,
@@ -98,7 +103,7 @@ impl<D: Disk> ScanStream<D> {
             disk: inner.disk.clone(),
             cluster: inner.options.cluster,
             opened: Rc::clone(&inner.opened),
-            budget: Rc::clone(&inner.scan_budget),
+            held: ScanMemory::new(&inner.scan_budget),
             permit: None,
             chunk,
             view,
@@ -113,6 +118,7 @@ impl<D: Disk> ScanStream<D> {
             want,
             cache: Rc::clone(&inner.leaf_cache),
             segments: seen.into(),
+            deletions,
             pieces: VecDeque::new(),
             ahead: None,
             is_drained: false,
@@ -122,13 +128,20 @@ impl<D: Disk> ScanStream<D> {
         })
     }
 
+    /// Counts the stream's memory as part of a larger scan's.
+    #[must_use]
+    pub fn counted_in(self, memory: &Rc<ScanMemory>) -> Self {
+        Self { held: Rc::clone(memory), ..self }
+    }
+
     /// The Arrow schema of the batches.
     #[must_use]
     pub fn schema(&self) -> SchemaRef {
         self.projected.clone()
     }
 
-    /// The next rows, at most `batch_rows` of them. An empty batch, now and then, only lets the caller give up.
+    /// The next rows, at most `batch_rows` of them. Now and then the batch is empty, so that the caller can stop the
+    /// scan.
     pub async fn next(&mut self) -> Option<Result<RecordBatch, Refusal>> {
         let mut steps = 0;
         loop {
@@ -153,7 +166,7 @@ impl<D: Disk> ScanStream<D> {
                     self.memory.clear();
                     self.ready.clear();
                     self.is_drained = true;
-                    return Some(Err(refusal));
+                    return Some(Err(self.chunk.explain(refusal)));
                 }
             }
         }
@@ -200,7 +213,7 @@ impl<D: Disk> ScanStream<D> {
         RecordBatch::try_new_with_options(self.projected.clone(), only.columns().to_vec(), &options)
     }
 
-    /// Fills `ready`; false when there is nothing left.
+    /// Reads more rows into `ready`; false when nothing is left to read.
     async fn read_more(&mut self) -> Result<bool, Refusal> {
         if let Some(piece) = self.pieces.pop_front() {
             let ahead = self.read_ahead();
@@ -233,9 +246,10 @@ impl<D: Disk> ScanStream<D> {
         Ok(batch.map(|batch| self.ready.push_back(batch)).is_some())
     }
 
-    /// Has the disk read for the next row group while one is decoded. What fails is told when that one's turn comes.
+    /// Reads pages of the next row group from disk while the current one is decoded. An error is ignored here, because
+    /// the row group's own read will report it.
     fn read_ahead(&self) -> impl Future<Output = Option<(ReadAhead, u64)>> + use<D> {
-        // Series and buckets read a few rows and statistics, which stay in caches.
+        // A search for series or buckets reads only a few rows and statistics, which stay in caches.
         let wants_rows = matches!(self.want, Want::Rows(_) | Want::Facts(_));
         let next = self.pieces.front().filter(|_| wants_rows).and_then(|next| {
             let scan = next.scan(&self.schema, &self.bounds, &self.view, &self.cache);
@@ -254,7 +268,7 @@ impl<D: Disk> ScanStream<D> {
         if let Want::Rows(predicates) = &self.want { predicates } else { &[] }
     }
 
-    /// From which end of time row groups are best read: from the newest one on when true. `None`: it is all the same.
+    /// End of time at which the search should begin: true for the newest row groups. `None`: any order is as good.
     fn wants_one_end(&self) -> Option<bool> {
         match &self.want {
             Want::Series(search) => search.series.ends.last.then_some(true),
@@ -265,6 +279,7 @@ impl<D: Disk> ScanStream<D> {
 
     async fn open(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), EngineError> {
         let reader = segment.reader(&self.disk, &self.chunk, self.cluster, &self.opened).await?;
+        segment.find_hits(&reader, &self.schema, &self.deletions).await?;
         let all = reader.row_groups().len();
         let pieces = Piece::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
         self.statistics.row_groups_pruned += (all - pieces.len()) as u64;
@@ -279,7 +294,7 @@ impl<D: Disk> ScanStream<D> {
 
     async fn read_piece(&mut self, piece: Piece<D>) -> Result<(), Refusal> {
         let scan = piece.scan(&self.schema, &self.bounds, &self.view, &self.cache);
-        // R30: a run counts once its transaction's commit is known here, not by what this reader alone knows of it.
+        // R30: a run is answered for as a whole only if this chunk knows its commit, not if only this reader does.
         let is_settled =
             piece.segment.run.is_none() || piece.segment.commit.get().is_some_and(|commit| self.view.sees(commit));
         if let Some(facts) = &mut self.facts
@@ -290,9 +305,9 @@ impl<D: Disk> ScanStream<D> {
             self.statistics.row_groups_pruned += 1;
             return Ok(());
         }
-        // What was read before is handed out, or small.
+        // Rows from before have been returned, or take little memory.
         self.permit = None;
-        let mut permit = self.budget.take(piece.reader.row_group(piece.row_group).rows * self.row_bytes).await?;
+        let mut permit = self.held.take(piece.reader.row_group(piece.row_group).rows * self.row_bytes).await?;
         if let Want::Buckets(search) = &self.want
             && is_settled
             && let Some(decoded) = scan.buckets(search).await?
@@ -306,7 +321,7 @@ impl<D: Disk> ScanStream<D> {
                 scan.rows(&self.columns, self.series_predicates()).await?
             }
         };
-        // From a cache came no more than was returned.
+        // A cache examines no more rows than it returns.
         let is_cached = found.bytes_read == 0 && (found.rows == 0 || matches!(self.want, Want::Series(_)));
         let looked_at = if is_cached { found.rows } else { piece.reader.row_group(piece.row_group).rows };
         self.note_read(found.bytes_read, looked_at);
@@ -333,7 +348,8 @@ impl<D: Disk> ScanStream<D> {
     }
 }
 
-/// Bytes of a decoded row, about: 32 for those of varying length, which a permit is corrected by.
+/// Estimated bytes of a decoded row. Values of varying length count as 32 bytes; the permit is corrected after the
+/// read.
 pub(super) fn row_bytes(columns: &[Column]) -> usize {
     let of = |column: &Column| column.sql_type.arrow().primitive_width().unwrap_or(32);
     columns.iter().map(of).sum::<usize>().max(1)

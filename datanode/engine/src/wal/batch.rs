@@ -1,6 +1,6 @@
-//! A batch: the records of one group commit, written at once, all or nothing. It begins at a block and is padded with
-//! zeros to the next one, so that no block is ever written twice and a torn write cannot reach what was acknowledged.
-//! Each record is a frame of `proto`, aligned to 64 bytes; its payload begins with where it was written:
+//! A batch: the records of one group commit, written at once, all or nothing. A batch begins at a block and is padded
+//! with zeros to the next one. So no block is ever written twice, and a torn write cannot reach acknowledged records.
+//! Each record is a frame of `proto`, aligned to 64 bytes, whose payload begins with the record's place:
 //!
 //! ```text
 //! offset  size  field (little endian)
@@ -19,17 +19,19 @@ use crate::disk::{AlignedBuffer, BLOCK_BYTES};
 
 /// First record of each file: where the file before it ends.
 pub const KIND_START: u8 = 1;
-/// Nothing; says by its place that all batches before it were synced.
+/// Empty record, whose position proves that all batches before it were synced.
 pub const KIND_MARK: u8 = 2;
+/// Second record of a file: ids of the chunks that have a manifest when it is begun (8 each).
+pub const KIND_CHUNKS: u8 = 9;
 
 pub const RECORD_ALIGN_BYTES: usize = 64;
 const PREFIX_BYTES: usize = 24;
 
-/// What is to be written as one record.
+/// Contents of one record that is to be written.
 pub struct Part {
     pub kind: u8,
     pub head: Vec<u8>,
-    /// Follows the head as it is.
+    /// Rows in wire form, written unchanged after the head.
     pub rows: Bytes,
 }
 
@@ -46,7 +48,7 @@ pub fn batch_bytes(parts: &[Part]) -> usize {
     parts.iter().map(Part::aligned_bytes).sum()
 }
 
-/// The batch in a buffer that is ready for a direct write. This is the one copy that rows make on their way.
+/// Encodes the batch into a buffer for a direct write: the only copy of the rows on their way to the disk.
 #[must_use]
 pub fn encode(sequence: u64, batch_start: u32, parts: &[Part]) -> AlignedBuffer {
     let total = batch_bytes(parts);
@@ -114,7 +116,7 @@ pub fn record_at(file: &[u8], sequence: u64, position: usize) -> Result<Found<'_
     Ok(Found { kind: frame.kind, position, batch_start: half(12), batch_bytes: half(16), payload })
 }
 
-/// Whether a record of this life of the file was begun at `position`, readable to its end or not.
+/// Whether a record of the file's current use begins at `position`, even if the rest of it cannot be read.
 #[must_use]
 pub fn begins_at(file: &[u8], sequence: u64, position: usize) -> bool {
     let Some(bytes) = file.get(position..) else { return false };
@@ -152,13 +154,13 @@ pub fn batch_at(file: &[u8], sequence: u64, start: usize) -> Result<Vec<Found<'_
 pub fn later_batch(file: &[u8], sequence: u64, start: usize) -> Option<usize> {
     let first = (start + 1).next_multiple_of(BLOCK_BYTES);
     (first..file.len()).step_by(RECORD_ALIGN_BYTES).find(|position| {
-        // A header has a type and zeros after it: nearly all other bytes are passed over without a checksum.
+        // A record header has a type and zeros after it, so nearly all other positions are skipped without a checksum.
         let looks_like_one = matches!(file[*position..], [_, _, _, _, kind, 0, 0, 0, ..] if kind != 0);
         looks_like_one && record_at(file, sequence, *position).is_ok_and(|record| record.batch_start > start)
     })
 }
 
-/// Where the batch after this one begins.
+/// Position of the next batch after this one.
 #[must_use]
 pub fn next_start(start: usize, batch_bytes: usize) -> usize {
     (start + batch_bytes).next_multiple_of(BLOCK_BYTES)

@@ -1,4 +1,4 @@
-//! First block of a log file: whose it is and which one.
+//! First block of a log file: its owner and its sequence.
 //!
 //! ```text
 //! offset  size  field (little endian)
@@ -21,15 +21,16 @@ use meridian_proto::{ClusterId, NodeId, ShardId};
 use crate::disk::BLOCK_BYTES;
 use crate::error::EngineError;
 
-/// Of the log files and of the records in them.
-pub const WAL_FORMAT_VERSION: u32 = 1;
+/// Version of the log files and of the records in them. Since version 2 the first batch of a file lists the chunks that
+/// have a manifest, and records of rows list the transactions that are open below a low-water mark.
+pub const WAL_FORMAT_VERSION: u32 = 2;
 /// Bytes before the first record.
 pub const HEADER_BYTES: usize = BLOCK_BYTES;
 
 const MAGIC: &[u8; 8] = b"MERIDWAL";
 const USED_BYTES: usize = 64;
 
-/// Whose a shard's files are.
+/// Owner of a shard's files.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Owner {
     pub cluster: ClusterId,
@@ -57,9 +58,9 @@ pub fn encode(owner: Owner, sequence: u64) -> [u8; HEADER_BYTES] {
     block
 }
 
-/// Sequence in the header, or `None` when there is no readable header. A header of someone else, or of a newer
-/// release, is an error: the checksum says that it was meant.
-pub fn decode(block: &[u8], owner: Owner, path: &Path) -> Result<Option<u64>, EngineError> {
+/// Sequence and format version from the header; `None` without a readable header. A header of another owner, or of a
+/// newer release, is an error: its checksum is right, so it is no damage.
+pub fn decode(block: &[u8], owner: Owner, path: &Path) -> Result<Option<(u64, u32)>, EngineError> {
     let Some(head) = block.first_chunk::<USED_BYTES>() else { return Ok(None) };
     let (Some(stored), Some(version)) = (half(head, 12), half(head, 8)) else { return Ok(None) };
     if &head[0..8] != MAGIC || stored != checksum(head) {
@@ -80,7 +81,7 @@ pub fn decode(block: &[u8], owner: Owner, path: &Path) -> Result<Option<u64>, En
         let (found, expected) = (found.to_string(), owner.to_string());
         return Err(EngineError::Foreign { path: path.to_owned(), found, expected });
     }
-    Ok(Some(word(40)))
+    Ok(Some((word(40), version)))
 }
 
 fn half(bytes: &[u8], at: usize) -> Option<u32> {

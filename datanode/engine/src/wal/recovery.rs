@@ -1,24 +1,26 @@
-//! What a log file holds after a crash. A batch is written only after the one before it was synced, and the first
-//! record of a file says where the file before it ends; so a valid batch behind an unreadable one means that acknowledged
-//! bytes changed.
+//! Reads log files after a crash. A batch is written only after the one before it was synced, and the first record of a
+//! file names the end of the file before it. So a valid batch behind an unreadable one means that acknowledged bytes
+//! have changed.
 //!
-//! | | at the end of what can be read | behind it in the file | a later file begun | then |
+//! | | where reading stops | later in the file | a later file has records | then |
 //! |---|---|---|---|---|
-//! | A | zeros, or records of the file's previous life | nothing | no | the log ends here |
-//! | B | a batch that is whole | | | it counts, acknowledged or not |
-//! | C | a batch that is not whole: the power went while it was written | nothing | no | cut: nobody was told of it |
-//! | D | anything else than a whole batch | a valid record of a later batch | | damage |
-//! | E | anything else than a whole batch, before the end that the next file names | | yes | damage |
-//! | F | no readable header, or that of the previous life | no valid record | no | never used: made ready again |
-//! | G | no readable header, or that of the previous life | a valid record | | damage |
-//! | H | a file missing between two others | | yes | damage |
+//! | A | zeros, or records of the file's previous use | nothing | no | the log ends here |
+//! | B | a whole batch | | | its records are valid, acknowledged or not |
+//! | C | a batch that is not whole: the power failed meanwhile | nothing | no | cut: it was never acknowledged |
+//! | D | anything but a whole batch | a valid record of a later batch | | damage |
+//! | E | anything but a whole batch, before the end that the next file names | | yes | damage |
+//! | F | no readable header, or that of the previous use | no valid record | no | never used: made ready again |
+//! | G | no readable header, or that of the previous use | a valid record | | damage |
+//! | H | a file between two others is missing | | yes | damage |
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use meridian_proto::ChunkId;
 
-use super::batch::{self, KIND_MARK, KIND_START, Unreadable};
-use super::header::{self, HEADER_BYTES, Owner};
+use super::batch::{self, KIND_CHUNKS, KIND_MARK, KIND_START, Unreadable};
+use super::header::{self, HEADER_BYTES, Owner, WAL_FORMAT_VERSION};
 use super::{Wal, WalEntry, WalOptions};
 use crate::disk::simulated::{Overlooked, overlooks};
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
@@ -26,7 +28,7 @@ use crate::error::EngineError;
 use crate::layout;
 use crate::record::LogRecord;
 
-/// A torn batch that was cut off: nobody was told that it was written.
+/// A torn batch that was cut off. None of its writes was acknowledged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Cut {
     pub path: PathBuf,
@@ -34,31 +36,37 @@ pub struct Cut {
     pub reason: String,
 }
 
-/// What was found in the log.
+/// What recovery found in the log.
 #[derive(Clone, Debug, Default)]
 pub struct WalReport {
     pub file_count: usize,
     pub records: u64,
     pub bytes: u64,
     pub cut: Option<Cut>,
+    /// Chunks that had a manifest when one of the files was begun.
+    pub listed: BTreeSet<ChunkId>,
+    /// Whether an older release wrote one of the files.
+    pub is_old: bool,
 }
 
-/// A log file by its name.
+/// A log file, found by its name.
 #[derive(Clone, Debug)]
 pub(super) struct Listed {
     pub sequence: u64,
     pub path: PathBuf,
     pub bytes: u64,
+    /// Format version of its header.
+    pub version: u32,
     pub state: FileState,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FileState {
-    /// Holds records; names the end of the file before it, unless its first batch cannot be read.
+    /// Has records. Names the end of the previous file, unless its first batch cannot be read.
     Begun { previous_end: Option<u64> },
-    /// Has its header and no record.
+    /// Has a header, but no records.
     Ready,
-    /// Row F: to be made ready again.
+    /// Row F: needs a new header.
     Raw,
 }
 
@@ -72,8 +80,8 @@ pub async fn recover<D: Disk>(
     check_sequences(&files)?;
     let mut report = WalReport { file_count: files.len(), ..WalReport::default() };
     let mut ends = Vec::with_capacity(files.len());
-    // What an earlier life wrote and did not sync can be read now and gone after a power cut: made durable before anybody
-    // is told of it.
+    // An earlier process may have written records without a sync. Such records can be read now, but a power cut could
+    // still take them away. So all records are made durable before anybody learns of them.
     disk.sync_directory(&options.directory).await?;
     for (index, file) in files.iter().enumerate() {
         let next = files.get(index + 1..).unwrap_or_default();
@@ -83,6 +91,7 @@ pub async fn recover<D: Disk>(
         });
         let end = match file.state {
             FileState::Begun { .. } => {
+                report.is_old |= file.version < WAL_FORMAT_VERSION;
                 disk.open(&file.path).await?.sync().await?;
                 let bytes = read_all(disk, &file.path).await?;
                 read_file(file, &bytes, until, &mut report, &mut visit)?
@@ -117,7 +126,7 @@ async fn list<D: Disk>(disk: &D, options: &WalOptions) -> Result<Vec<Listed>, En
             files.push(examine(disk, options.owner, sequence, path).await?);
         }
     }
-    // Only now, after every header was found to be ours: a foreign folder is not touched.
+    // Only after every header was found to be ours: nothing in a foreign folder may be touched.
     for name in disk.list(&options.directory).await? {
         if name.ends_with(layout::TEMPORARY_SUFFIX) {
             disk.remove(&options.directory.join(name)).await?;
@@ -127,12 +136,14 @@ async fn list<D: Disk>(disk: &D, options: &WalOptions) -> Result<Vec<Listed>, En
     Ok(files)
 }
 
-/// Rows F and G, and whether the file was begun.
+/// Rows F and G; also tells whether the file has records.
 async fn examine<D: Disk>(disk: &D, owner: Owner, sequence: u64, path: PathBuf) -> Result<Listed, EngineError> {
     let file = disk.open(&path).await?;
     let bytes = file.size().await?;
     let head = file.read_at(0, HEADER_BYTES + BLOCK_BYTES).await?;
     let named = header::decode(&head, owner, &path)?;
+    let version = named.map_or(WAL_FORMAT_VERSION, |(_, version)| version);
+    let named = named.map(|(found, _)| found);
     if let Some(found) = named.filter(|found| *found > sequence) {
         return Err(EngineError::corruption(&path, 40, format!("the header is that of file {found}")));
     }
@@ -151,7 +162,7 @@ async fn examine<D: Disk>(disk: &D, owner: Owner, sequence: u64, path: PathBuf) 
         (_, true) => return Err(EngineError::corruption(&path, 0, "the header cannot be read")),
         (_, false) => FileState::Raw,
     };
-    Ok(Listed { sequence, path, bytes, state })
+    Ok(Listed { sequence, path, bytes, version, state })
 }
 
 /// Row H: the files up to the last one that was begun follow one another.
@@ -170,8 +181,8 @@ fn check_sequences(files: &[Listed]) -> Result<(), EngineError> {
     Ok(())
 }
 
-/// Rows A to E. `until`: whether a later file was begun, and where that says this one ends. Returns where the next
-/// batch goes.
+/// Rows A to E. `until` is `Some` when the next file has records, and holds the end of this file if the next one names
+/// it. Returns the position of the next batch.
 fn read_file(
     file: &Listed,
     bytes: &[u8],
@@ -188,6 +199,7 @@ fn read_file(
             Ok(records) => {
                 for record in &records {
                     report.records += 1;
+                    report.listed.extend(listed_in(record));
                     visit_record(file, record, visit)?;
                 }
                 let batch_bytes = records[0].batch_bytes;
@@ -216,11 +228,11 @@ fn end_of(
         return damage(format!("{}; a later record can be read at byte {later}", unreadable.reason));
     }
     if until.is_some() {
-        // The next file's first batch is torn or rotten, so nothing says where this one ends; `examine` found records
-        // behind that batch, which makes it rot, and reading that file will say so.
+        // The next file's first batch is torn or rotten, so the end of this file is unknown. `examine` found valid
+        // records behind that batch, so it is rot, and reading the next file will report it.
         return Ok(start as u64);
     }
-    // Rows A and C do the same; what was begun in this life of the file is worth a line in the report.
+    // Rows A and C end alike, but a batch that was begun in the file's current use is reported as cut.
     if batch::begins_at(bytes, file.sequence, start) {
         report.cut =
             Some(Cut { path: file.path.clone(), position: unreadable.position as u64, reason: unreadable.reason });
@@ -228,15 +240,21 @@ fn end_of(
     Ok(start as u64)
 }
 
+/// The chunks that a file's second record names.
+fn listed_in(record: &batch::Found<'_>) -> impl Iterator<Item = ChunkId> {
+    let names = if record.kind == KIND_CHUNKS { record.payload } else { &[] };
+    names.as_chunks::<8>().0.iter().map(|id| ChunkId(u64::from_le_bytes(*id)))
+}
+
 fn visit_record(
     file: &Listed,
     found: &batch::Found<'_>,
     visit: &mut impl FnMut(u64, WalEntry) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
-    if matches!(found.kind, KIND_START | KIND_MARK) {
+    if matches!(found.kind, KIND_START | KIND_MARK | KIND_CHUNKS) {
         return Ok(());
     }
-    // The checksum was right, so these bytes were meant: a newer release wrote them, or a bug of ours.
+    // The checksum is right, so these bytes were written like this: by a newer release, or by a bug of ours.
     let (record, rows_at) = LogRecord::decode(found.kind, found.payload)
         .map_err(|reason| EngineError::corruption(&file.path, found.position as u64, reason))?;
     let rows = Bytes::copy_from_slice(&found.payload[rows_at..]);

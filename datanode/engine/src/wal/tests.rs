@@ -99,7 +99,7 @@ fn a_torn_batch_is_cut_and_its_place_used_again() {
             assert!(found == up_to(3) || found == up_to(9), "seed {seed}: {found:?}");
             cuts += usize::from(report.cut.is_some());
             let next = found.len() as u64 + 1;
-            // Shorter and longer than what was cut.
+            // Records shorter and longer than the one that was cut.
             wal.commit(&[entry(next, (seed as usize % 8) * 100)]).await.unwrap();
             wal.commit(&[entry(next + 1, 10)]).await.unwrap();
             let (_, found, report) = open(&after.crash(), &directory()).await.unwrap();
@@ -256,7 +256,7 @@ fn a_file_that_fills_up_while_others_are_let_go_stays() {
             disk.slow_down(2);
             let releasing = Rc::clone(&wal);
             let release = Queue::Simulated.spawn(async move {
-                // Nothing is needed as of now, but what comes from now on goes here.
+                // No record is needed now, but records that arrive from now on are written to this file.
                 let active = releasing.active.borrow().as_ref().unwrap().sequence;
                 releasing.release_before(u64::MAX).await.unwrap();
                 active

@@ -1,4 +1,4 @@
-//! Bytes from anywhere as a whole file, whose checksums are made to fit, so that a reader goes on to what they cover.
+//! Arbitrary bytes as a whole file. Its checksums are made valid, so that a reader also decodes what they protect.
 //!
 //! ```text
 //! offset  size  field
@@ -28,11 +28,11 @@ use crate::layout;
 const CLUSTER: ClusterId = ClusterId(9);
 const CHUNK: ChunkId = ChunkId(7);
 const SEGMENT: SegmentId = SegmentId(41);
-/// Row groups and columns that are read, of those that a footer names.
+/// Most row groups and columns of a file that are read.
 const ROW_GROUPS_MAX: usize = 4;
 const COLUMNS_MAX: usize = 8;
 
-/// Opens the file and reads what is in it: nothing may come of it but columns or an error.
+/// Opens the file and reads its contents: the result must be columns or an error.
 #[doc(hidden)]
 pub fn segment_arbitrary(bytes: &[u8]) {
     let Some(file) = file_of(bytes) else { return };
@@ -49,7 +49,7 @@ pub fn segment_arbitrary(bytes: &[u8]) {
     });
 }
 
-/// The file with an owner, and with the checksums that it needs.
+/// The file with a valid header and valid checksums.
 fn file_of(bytes: &[u8]) -> Option<Vec<u8>> {
     let ([version, length @ ..], rest) = bytes.split_first_chunk::<3>()?;
     let version = u32::from(*version) % SEGMENT_VERSION + 1;

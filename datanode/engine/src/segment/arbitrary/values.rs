@@ -1,14 +1,14 @@
-//! Columns out of bytes. The bytes are a small program whose steps repeat, count and scatter, so that few of them make a
-//! page of any encoding, and every bit pattern can be written out as it is.
+//! Makes columns out of bytes. The bytes are a small program whose steps repeat, count and scatter numbers. So a few
+//! bytes make a page of any encoding, and any bit pattern can be written literally.
 //!
-//! Byte 0 says what floats are made of (their bits, or decimals of some places), then come steps: one byte, whose low
-//! three bits name the step and whose others a number of rows, and what the step takes.
+//! Byte 0 tells what floats are made of: their bits, or decimals of some places. Then come the steps. The low three
+//! bits of a step's first byte select the step, the others are a number of rows. The step's arguments follow.
 
 use std::sync::Arc;
 
 use arrow::array::{
     ArrayRef, BinaryArray, BooleanArray, FixedSizeBinaryArray, Float32Array, Float64Array, Int16Array, Int32Array,
-    Int64Array, ListArray, PrimitiveArray, StringArray,
+    Int64Array, LargeBinaryArray, ListArray, PrimitiveArray, StringArray,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use arrow::datatypes::{
@@ -18,7 +18,7 @@ use arrow::datatypes::{
 use meridian_proto::types::SqlType;
 
 const ROWS_MAX: usize = 4096;
-/// Rows of a long step for each of its number.
+/// Rows of a long step, for each unit of its number.
 const LONG_ROWS: usize = 64;
 
 /// The column that the bytes describe; empty when they describe none.
@@ -31,7 +31,7 @@ pub fn column(sql_type: &SqlType, bytes: &[u8]) -> ArrayRef {
     }
 }
 
-/// What the steps give: a number for each row, or NULL.
+/// Runs the program: a number for each row, or NULL.
 fn run(program: &[u8]) -> Vec<Option<i64>> {
     let mut numbers: Vec<Option<i64>> = Vec::new();
     let mut program = program;
@@ -42,7 +42,7 @@ fn run(program: &[u8]) -> Vec<Option<i64>> {
         program = rest;
         let count = usize::from(step >> 3) + 1;
         match step & 7 {
-            // As they stand.
+            // Literal numbers.
             0 => {
                 for _ in 0..count {
                     let Some((bytes, rest)) = program.split_first_chunk::<8>() else { break };
@@ -65,7 +65,7 @@ fn run(program: &[u8]) -> Vec<Option<i64>> {
                     numbers.push(Some(last));
                 }
             }
-            // Noise of some bits around the last number, which stays where it is or walks along.
+            // Noise of some bits around the last number, which stays where it is or follows the noise.
             5 | 6 => {
                 let bits = u32::from(take(&mut program) % 64);
                 let mut seed = u64::from(take(&mut program)) + 1;
@@ -76,7 +76,7 @@ fn run(program: &[u8]) -> Vec<Option<i64>> {
                     numbers.push(Some(number));
                 }
             }
-            // What was there before, in the same order.
+            // Earlier numbers again, in the same order.
             _ => {
                 let from = numbers.len().saturating_sub(1 + usize::from(take(&mut program)));
                 for at in 0..(count * LONG_ROWS).min(ROWS_MAX) {
@@ -98,7 +98,7 @@ fn take(program: &mut &[u8]) -> u8 {
 
 fn scalars(sql_type: &SqlType, numbers: &[Option<i64>], places: u8) -> ArrayRef {
     let nulls = numbers.contains(&None).then(|| numbers.iter().map(Option::is_some).collect::<NullBuffer>());
-    // A NULL row has a number of its own, which must not matter.
+    // A NULL row has a number, too, which must not matter.
     let numbers: Vec<i64> = numbers.iter().map(|number| number.unwrap_or(i64::MIN + 7)).collect();
     let all = || numbers.iter().copied();
     match sql_type {
@@ -107,8 +107,12 @@ fn scalars(sql_type: &SqlType, numbers: &[Option<i64>], places: u8) -> ArrayRef 
         SqlType::Int4 => Arc::new(Int32Array::new(all().map(|n| n as i32).collect(), nulls)),
         SqlType::Float4 => Arc::new(Float32Array::new(all().map(|n| float4(n, places)).collect(), nulls)),
         SqlType::Float8 => Arc::new(Float64Array::new(all().map(|n| float8(n, places)).collect(), nulls)),
-        SqlType::Numeric(_) => {
+        SqlType::Numeric(Some(_)) => {
             primitive::<Decimal128Type>(sql_type, all().map(|n| numeric(n, places)).collect(), nulls)
+        }
+        SqlType::Numeric(None) => {
+            let array = LargeBinaryArray::from_iter_values(all().map(binary));
+            Arc::new(LargeBinaryArray::new(array.offsets().clone(), array.values().clone(), nulls))
         }
         SqlType::Timestamptz => primitive::<TimestampMicrosecondType>(sql_type, numbers, nulls),
         SqlType::Date => primitive::<Date32Type>(sql_type, all().map(|n| n as i32).collect(), nulls),
@@ -137,15 +141,15 @@ fn primitive<T: ArrowPrimitiveType>(sql_type: &SqlType, values: Vec<T::Native>, 
 /// Lists of up to three elements, some of them NULL themselves.
 fn list(element: &SqlType, numbers: &[Option<i64>], places: u8) -> ArrayRef {
     let lengths = numbers.iter().map(|number| number.unwrap_or(1).rem_euclid(4) as usize);
-    let offsets = OffsetBuffer::from_lengths(lengths);
-    let count = offsets.last().map_or(0, |end| *end as usize);
+    let offsets = OffsetBuffer::<i32>::from_lengths(lengths);
+    let count = offsets.last() as usize;
     let elements: Vec<Option<i64>> = numbers.iter().copied().cycle().skip(1).take(count).collect();
     let nulls = numbers.contains(&None).then(|| numbers.iter().map(Option::is_some).collect::<NullBuffer>());
     let field = Arc::new(Field::new("item", element.arrow(), true));
     Arc::new(ListArray::new(field, offsets, scalars(element, &elements, places), nulls))
 }
 
-/// With 0 places the number is the float's bits.
+/// With 0 places the number has the float's bits.
 fn float8(number: i64, places: u8) -> f64 {
     match places {
         0 => f64::from_bits(number as u64),

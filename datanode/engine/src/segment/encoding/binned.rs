@@ -1,8 +1,9 @@
-//! Integers whose values, or whose differences, lie around one middle (noise, walks, counters, jittering clocks), near
-//! their entropy: each is cut into a symbol, which says in which of 256 equal bins around the middle it lies and has a
-//! Huffman code, and the bits within the bin, which are packed as they are. What lies outside all bins is kept apart. (Bins
-//! and symbols are the idea of pcodec; equal bins and a Huffman code keep reading fast.) Blocks of 256 rows stand alone:
-//! reading some rows decodes no more than their blocks, and four blocks are decoded side by side even of a thousand rows.
+//! Integers whose values, or whose differences, are scattered around one middle (noise, walks, counters, jittering
+//! clocks), in nearly as few bits as their entropy. Each integer is split into a symbol and low bits. The symbol tells
+//! in which of 256 equal bins around the middle the integer lies, and has a Huffman code. The low bits tell its place
+//! within the bin, and are packed. Integers outside of all bins are stored separately. (Bins and symbols are the idea
+//! of pcodec; equal bins and a Huffman code keep reads fast.) Blocks of 256 rows are independent: a read of some rows
+//! decodes only their blocks, and even for a thousand rows four blocks are decoded side by side.
 //!
 //! ```text
 //! offset  size  field
@@ -20,8 +21,8 @@
 //!     ..   8*e  its whole number n, in place of s * 2^l + low bits
 //! ```
 //!
-//! With n = s * 2^l + low bits, a row is x + (n + b) * u, where x is the value before it, or f. With differences the first
-//! row of a block is its first value, whatever its n. All of it wraps.
+//! With n = s * 2^l + low bits, a row is x + (n + b) * u, where x is the value before it, or f. With differences the
+//! first row of a block is its first value, whatever its n. All arithmetic wraps.
 
 use std::cell::RefCell;
 
@@ -33,33 +34,33 @@ use super::{Flaw, Input, check_decoded_bytes, packed};
 
 const DELTA_BIT: u8 = 0x80;
 const HEADER_BYTES: usize = 32;
-/// Smaller blocks are skipped more often, larger ones take fewer bytes: a random walk takes 2.27 bits a value in these and
-/// 2.23 in blocks of 1024.
+/// Rows of a block. Smaller blocks can be skipped more often, larger ones take fewer bytes: a random walk takes 2.27
+/// bits a value in blocks of 256 and 2.23 in blocks of 1024.
 const BLOCK_ROWS: usize = 256;
 const LOW_BITS_MAX: u32 = 56;
 const EXCEPTION_BITS: f64 = 96.0;
-/// Values that are looked at. The entropy of a sample of this size is a few per cent too low for a wide distribution.
+/// Size of the sample. The entropy of a sample of this size is a few per cent too low for a wide distribution.
 const SAMPLE: usize = 1024;
-/// Below this a code costs more than it saves.
+/// Least number of values: for fewer, a code costs more than it saves.
 const ROWS_MIN: usize = 256;
-/// Of the bins; the one in which the middle of the values lies.
+/// The bin in which the middle of the values lies.
 const MIDDLE_BIN: i64 = 127;
 const BINS: u64 = 256;
-/// What first values, the description of a code and its streams' lengths take, about.
+/// Estimated bytes of the first values, the description of a code and the lengths of its streams.
 const CODE_BYTES: usize = 64;
 
-/// How to cut the values.
+/// How the values are split.
 #[derive(Debug)]
 pub struct Plan {
     delta: bool,
     low: u32,
     base: i64,
     unit: i64,
-    /// About: only the encoded form tells.
+    /// Estimated size: only the encoded form has the exact one.
     pub bytes: usize,
 }
 
-/// What a sample says about offsets or differences.
+/// The best split of a sample of offsets or differences, with its bits a value.
 #[derive(Clone, Copy)]
 struct Survey {
     low: u32,
@@ -76,7 +77,7 @@ pub fn estimate(values: &[i64]) -> Option<Plan> {
     let [offsets, deltas] = [false, true].map(|delta| survey(values, delta));
     let delta = deltas.bits <= offsets.bits;
     let Survey { low, base, unit, bits } = if delta { deltas } else { offsets };
-    // First values of a byte or two, and what the streams of blocks lose.
+    // Three bytes for each block: its first value takes one or two, and its stream loses some at its end.
     let blocks = values.len().div_ceil(BLOCK_ROWS) * 3;
     let bytes = HEADER_BYTES + CODE_BYTES + blocks + (bits * values.len() as f64 / 8.0) as usize;
     Some(Plan { delta, low, base, unit, bytes })
@@ -92,8 +93,8 @@ fn survey(values: &[i64], delta: bool) -> Survey {
         *value /= unit;
     }
     sample.sort_unstable();
-    // Between them lie 31 of 32 values: 4.3 standard deviations of a normal distribution. 8 to 16 bins for them lose 0.01
-    // bits against the curve.
+    // 31 of 32 values lie between these ends, which are 4.3 standard deviations of a normal distribution apart. 8 to 16
+    // bins between them cost 0.01 bits a value more than the exact curve would.
     let (low_end, high_end) = (sample[count / 64], sample[count - 1 - count / 64]);
     let low = bit_length(high_end.wrapping_sub(low_end) as u64).saturating_sub(4).min(LOW_BITS_MAX);
     let base = sample[count / 2].wrapping_sub(MIDDLE_BIN << low);
@@ -110,13 +111,13 @@ fn survey(values: &[i64], delta: bool) -> Survey {
     Survey { low, base, unit, bits }
 }
 
-/// The greatest common divisor, `None` for 1: then there is nothing to find any more.
+/// The greatest common divisor; `None` for 1, which ends the search.
 fn divisor(a: i64, b: i64) -> Option<i64> {
     let (mut a, mut b) = (a.unsigned_abs(), b.unsigned_abs());
     while b != 0 {
         (a, b) = (b, a % b);
     }
-    // 2^63 has no positive i64.
+    // 2^63 does not fit into an i64.
     i64::try_from(a).ok().filter(|divisor| *divisor != 1)
 }
 
@@ -136,7 +137,7 @@ fn unit_of_all(values: &[i64], delta: bool, sampled: i64) -> i64 {
     unit
 }
 
-/// Appends the values as the plan made from them says.
+/// Appends the values as their plan says.
 pub fn encode(values: &[i64], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>) {
     let numbers = numbers(values, plan);
     let mut symbols = vec![0u8; values.len()];
@@ -178,7 +179,7 @@ pub fn encode(values: &[i64], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>)
     out.extend_from_slice(&wide);
 }
 
-/// Offsets or differences in units, from the base.
+/// Offsets or differences in units, relative to the base.
 fn numbers(values: &[i64], plan: &Plan) -> Vec<u64> {
     let in_units = |residual: i64| if plan.unit == 1 { residual } else { residual / plan.unit };
     let number = |residual: i64| in_units(residual).wrapping_sub(plan.base) as u64;
@@ -187,14 +188,15 @@ fn numbers(values: &[i64], plan: &Plan) -> Vec<u64> {
     }
     let mut numbers = Vec::with_capacity(values.len());
     for block in values.chunks(BLOCK_ROWS) {
-        // The first one is told apart: here it takes the most frequent symbol.
+        // The first value is stored separately, so that its number is free. The most frequent symbol takes the fewest
+        // bits.
         numbers.push((MIDDLE_BIN as u64) << plan.low);
         numbers.extend(block.windows(2).map(|pair| number(pair[1].wrapping_sub(pair[0]))));
     }
     numbers
 }
 
-/// What stands before the values, checked.
+/// The parts of a page, validated, before its values are decoded.
 struct Body<'a> {
     rows: usize,
     block_rows: usize,
@@ -202,7 +204,7 @@ struct Body<'a> {
     from: u64,
     base: u64,
     unit: u64,
-    /// Of differences, by block.
+    /// First value of each block, if the page has differences.
     firsts: Option<Vec<u64>>,
     symbols: Symbols<'a>,
     lows: &'a [u8],
@@ -210,7 +212,7 @@ struct Body<'a> {
     numbers: &'a [[u8; 8]],
 }
 
-/// Decodes the wanted ones of as many integers as the selection has rows, each passed through `convert`.
+/// Decodes the wanted rows of a page of integers, each passed through `convert`.
 pub fn decode<T: Copy + Default>(
     input: &mut Input<'_>,
     selection: &Selection<'_>,
@@ -222,7 +224,7 @@ pub fn decode<T: Copy + Default>(
     SCRATCH.with_borrow_mut(|scratch| {
         #[cfg(target_arch = "x86_64")]
         if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("bmi2") {
-            // SAFETY: the processor has AVX2 and BMI2, as asked just now.
+            // SAFETY: the processor has AVX2 and BMI2, as checked just above.
             return unsafe { decode_into_avx2(&body, selection, scratch, &mut values, convert) };
         }
         decode_into(&body, selection, scratch, &mut values, convert)
@@ -231,11 +233,11 @@ pub fn decode<T: Copy + Default>(
 }
 
 thread_local! {
-    /// Kept, since clearing it takes as long as decoding an hour of a series.
+    /// Kept between calls, since clearing it takes as long as decoding an hour of a series.
     static SCRATCH: RefCell<Scratch> = const { RefCell::new(Scratch::new()) };
 }
 
-/// Blocks while they are decoded.
+/// Buffers for blocks that are being decoded.
 struct Scratch {
     lanes: [Block; LANES],
     numbers: [u64; BLOCK],
@@ -307,7 +309,7 @@ fn decode_into<T: Copy>(
     let Scratch { lanes, numbers, sums } = scratch;
     let mut blocks = selection.blocks(body.block_rows);
     loop {
-        // As many at once as there are lanes.
+        // As many blocks at once as there are lanes.
         let wanted: [Option<BlockRows<'_>>; LANES] = std::array::from_fn(|_| blocks.next());
         let count = wanted.iter().flatten().count();
         if count == 0 {
@@ -328,16 +330,16 @@ fn decode_into<T: Copy>(
 }
 
 impl Body<'_> {
-    /// Whether a number of the wanted rows is more than its symbol.
+    /// Whether a wanted row has low bits or an exception, so that its symbol alone is not its number.
     #[inline(always)]
     fn has_numbers_apart(&self, wanted: &BlockRows<'_>) -> bool {
         self.low > 0 || self.exceptions.within(wanted.start..wanted.start + wanted.end()).next().is_some()
     }
 
-    /// Up to the last wanted one.
+    /// The block's numbers up to the last wanted row.
     #[inline(always)]
     fn numbers_of<'b>(&self, wanted: &BlockRows<'_>, symbols: &[u8], block: &'b mut [u64; BLOCK]) -> &'b [u64] {
-        // Low bits lie in blocks of 1024.
+        // Low bits are packed in blocks of 1024 rows.
         let (packed, from) = (wanted.start / BLOCK, wanted.start % BLOCK);
         let rows = BLOCK.min(self.rows - packed * BLOCK);
         let lows = &self.lows[packed * packed_bytes(self.low)..][..tight_bytes(self.low, rows)];
@@ -351,7 +353,7 @@ impl Body<'_> {
         &block[..symbols.len()]
     }
 
-    /// Appends the wanted rows, made from the numbers of the block up to the last of them.
+    /// Appends the wanted rows, computed from the block's numbers up to the last of them.
     #[inline(always)]
     fn rows_of<T, N: Number>(
         &self,
@@ -361,7 +363,7 @@ impl Body<'_> {
         values: &mut Vec<T>,
         convert: impl Fn(i64) -> T + Copy,
     ) {
-        // (n + b) * u with one addition.
+        // This computes (n + b) * u with one addition.
         let addend = self.base.wrapping_mul(self.unit);
         let Some(firsts) = &self.firsts else {
             let from = self.from.wrapping_add(addend);
@@ -374,7 +376,7 @@ impl Body<'_> {
         };
         let mut before = firsts[wanted.block].wrapping_sub(steps(&numbers[..1]));
         if wanted.parts().nth(1).is_some() {
-            // Several parts lie near one another: all sums at once cost less than a beginning and an end of each.
+            // Several parts lie close together: all sums at once cost less than a start and an end for each part.
             N::add_up(numbers, before, self.unit, addend, &mut sums[..numbers.len()]);
             return wanted.parts().for_each(|part| values.extend(sums[part].iter().map(|sum| convert(*sum as i64))));
         }
@@ -382,15 +384,15 @@ impl Body<'_> {
             before = before.wrapping_add(steps(&numbers[..part.start]));
             let sums = &mut sums[..part.len()];
             N::add_up(&numbers[part], before, self.unit, addend, sums);
-            // Apart from the sums, since it can be done for several at once.
+            // A loop of its own, since several sums can be converted at once.
             values.extend(sums.iter().map(|sum| convert(*sum as i64)));
         }
     }
 }
 
-/// What a step is made of: a symbol, or a number where it is more.
+/// The step from one value to the next: a symbol, or a number where a symbol is not enough.
 trait Number: Copy + Into<u64> {
-    /// Their sum.
+    /// Sum of the numbers, wrapping.
     #[inline(always)]
     fn total(numbers: &[Self]) -> u64 {
         let mut total = 0u64;
@@ -400,7 +402,8 @@ trait Number: Copy + Into<u64> {
         total
     }
 
-    /// The sums of the first one, of the first two and so on, in steps of `unit * number + addend`, from a start on.
+    /// Running sums: the first is `start` plus the first step, each other one adds the next step. A step is `unit *
+    /// number + addend`.
     #[inline(always)]
     fn add_up(numbers: &[Self], start: u64, unit: u64, addend: u64, sums: &mut [u64]) {
         add_up_each(numbers, start, unit, addend, sums);
@@ -414,7 +417,7 @@ impl Number for u8 {
     fn add_up(symbols: &[u8], start: u64, unit: u64, addend: u64, sums: &mut [u64]) {
         #[cfg(target_arch = "x86_64")]
         if unit == 1 && is_x86_feature_detected!("avx2") {
-            // SAFETY: the processor has AVX2, as asked just now.
+            // SAFETY: the processor has AVX2, as checked just above.
             return unsafe { add_up_avx2(symbols, start, addend, sums) };
         }
         add_up_each(symbols, start, unit, addend, sums);
@@ -430,7 +433,8 @@ fn add_up_each<N: Copy + Into<u64>>(numbers: &[N], start: u64, unit: u64, addend
     }
 }
 
-/// Eight symbols side by side: their sums fit 16 bits each, and the next eight wait for one addition only.
+/// Adds up eight symbols side by side. Sums of eight symbols fit into 16 bits each, and the next eight wait for one
+/// addition only.
 #[cfg(target_arch = "x86_64")]
 #[target_feature(enable = "avx2")]
 fn add_up_avx2(symbols: &[u8], start: u64, addend: u64, sums: &mut [u64]) {
@@ -453,7 +457,7 @@ fn add_up_avx2(symbols: &[u8], start: u64, addend: u64, sums: &mut [u64]) {
         let low = _mm256_add_epi64(_mm256_add_epi64(_mm256_cvtepu16_epi64(within), addends_low), base);
         let high = _mm256_cvtepu16_epi64(_mm_unpackhi_epi64(within, within));
         let high = _mm256_add_epi64(_mm256_add_epi64(high, addends_high), base);
-        // SAFETY: eight sums are 64 bytes; no alignment is asked for.
+        // SAFETY: eight sums are 64 bytes, and these stores need no alignment.
         unsafe {
             _mm256_storeu_si256(sums.as_mut_ptr().cast(), low);
             _mm256_storeu_si256(sums.as_mut_ptr().add(4).cast(), high);

@@ -1,12 +1,12 @@
-//! Bit-packing of blocks of 1024 numbers. Values lie as 64 rows of 16 lanes; each lane is packed into words of its own,
-//! so that the inner loops run over 16 neighbours with one shift and one mask, which the compiler turns into vector
-//! instructions (the layout of FastLanes, VLDB 2023, without its reordering).
+//! Bit-packing of blocks of 1024 numbers. Values are arranged as 64 rows of 16 lanes, and each lane is packed into
+//! words of its own. So the inner loops run over 16 neighbours with one shift and one mask, which the compiler turns
+//! into vector instructions (the layout of FastLanes, VLDB 2023, without its reordering).
 //!
 //! Value `i` is row `i / 16` of lane `i % 16`. Word `k` of lane `l` is the `k * 16 + l`-th word; a lane's value of row
 //! `r` at `w` bits takes its bits `r * w .. r * w + w`, lowest first.
 //!
-//! Fewer numbers than a block has lie one after another instead, lowest bit first: *tight*, where lanes would be filled up
-//! with zeros.
+//! Fewer numbers than a block has are packed *tight*: one after another, lowest bit first. Lanes would have to be
+//! filled up with zeros.
 
 /// Values in a block.
 pub const BLOCK: usize = 1024;
@@ -19,7 +19,7 @@ pub const fn packed_bytes(width: u32) -> usize {
     width as usize * LANE_BYTES
 }
 
-/// Bytes that so many values take at `width` bits each: a whole block, or fewer values tightly.
+/// Bytes that `values` numbers take at `width` bits each: as a whole block, or tight if they are fewer.
 pub const fn tight_bytes(width: u32, values: usize) -> usize {
     if values == BLOCK { packed_bytes(width) } else { (values * width as usize).div_ceil(8) }
 }
@@ -71,7 +71,7 @@ pub fn unpack(bytes: &[u8], width: u32, base: u64, out: &mut [u64; BLOCK]) {
     unpack_rows(bytes, width, base, 0, out);
 }
 
-/// Unpacks the values of as many rows of lanes as `out` has, from row `first` on, and adds `base` to each, wrapping.
+/// Unpacks rows of lanes from row `first` on, as many as `out` has room for, and adds `base` to each value, wrapping.
 #[inline(always)]
 fn unpack_rows(bytes: &[u8], width: u32, base: u64, first: usize, out: &mut [u64]) {
     assert!(width <= 64 && bytes.len() == packed_bytes(width), "a packed block has its exact length");
@@ -99,7 +99,7 @@ fn unpack_rows(bytes: &[u8], width: u32, base: u64, first: usize, out: &mut [u64
     }
 }
 
-/// Appends the low `width` bits of the values: of a whole block as [`pack`] does, of fewer values tightly.
+/// Appends the low `width` bits of the values: a whole block as [`pack`] does, fewer values tight.
 pub fn pack_tight(values: &[u64], width: u32, out: &mut Vec<u8>) {
     if let Ok(block) = values.try_into() {
         return pack(block, width, out);
@@ -117,7 +117,7 @@ pub fn pack_tight(values: &[u64], width: u32, out: &mut Vec<u8>) {
     out.extend_from_slice(&bits.to_le_bytes()[..count.div_ceil(8) as usize]);
 }
 
-/// Unpacks the `tight_bytes` of so many values into the first of the block and adds `base` to each, wrapping.
+/// Unpacks `values` numbers from their [`tight_bytes`] into the beginning of `out` and adds `base` to each, wrapping.
 ///
 /// # Panics
 /// When `bytes` is shorter, or `width` over 64: the caller has taken exactly that many.
@@ -126,12 +126,12 @@ pub fn unpack_tight(bytes: &[u8], width: u32, base: u64, out: &mut [u64; BLOCK],
     unpack_part(bytes, width, base, values, 0, &mut out[..values]);
 }
 
-/// Unpacks as many of so many values as `out` has, from the one at `from` on, and adds `base` to each, wrapping. Whole
-/// rows of lanes: `from` is a multiple of 16, and so is the length of `out` when the values are a whole block.
+/// Unpacks some of `values` numbers, as many as `out` has room for, from number `from` on, and adds `base` to each,
+/// wrapping. `from` must be a multiple of 16. So must the length of `out` when the values are a whole block.
 ///
 /// # Panics
-/// When `bytes` is shorter, or `width` over 64: the caller has taken exactly that many. Or when `from` or `out` are not as
-/// said.
+/// When `bytes` does not have exactly the length of the values, when `width` is over 64, or when `from` or `out` break
+/// the rules above.
 #[inline(always)]
 pub fn unpack_part(bytes: &[u8], width: u32, base: u64, values: usize, from: usize, out: &mut [u64]) {
     assert!(from.is_multiple_of(LANES) && from + out.len() <= values, "a part begins with a row and lies within");
@@ -143,7 +143,7 @@ pub fn unpack_part(bytes: &[u8], width: u32, base: u64, values: usize, from: usi
     unpack_tightly(&bytes[from / 8 * width as usize..], width, base, out);
 }
 
-/// Widest value that lies within eight bytes wherever it begins.
+/// Greatest width at which a value lies within eight bytes, wherever it begins.
 const WIDTH_OF_ONE_LOAD: u32 = 57;
 
 #[inline(always)]
@@ -153,7 +153,7 @@ fn unpack_tightly(bytes: &[u8], width: u32, base: u64, out: &mut [u64]) {
     }
     let (width, mask) = (width as usize, mask(width));
     let value = |bytes: &[u8; 8], bit: usize| (u64::from_le_bytes(*bytes) >> (bit % 8) & mask).wrapping_add(base);
-    // Values of which eight bytes are there, each with a load of its own; then those at the end of all bytes.
+    // A value takes one load if eight bytes are left there. The values at the end of the bytes follow separately.
     let loads = bytes.len().saturating_sub(7) * 8;
     let count = if width == 0 { 0 } else { loads.div_ceil(width).min(out.len()) };
     let (out, last) = out.split_at_mut(count);
@@ -171,7 +171,7 @@ fn unpack_tightly(bytes: &[u8], width: u32, base: u64, out: &mut [u64]) {
     }
 }
 
-/// Of any width.
+/// Unpacks values of any width.
 fn unpack_widely(bytes: &[u8], width: u32, base: u64, out: &mut [u64]) {
     let (words, rest) = bytes.as_chunks::<8>();
     let mut last = [0; 8];

@@ -18,7 +18,7 @@ pub struct Plan {
 pub struct Decoded {
     pub offsets: Vec<i32>,
     pub bytes: Vec<u8>,
-    /// Each value is known to be UTF-8; else none of them was looked at.
+    /// Whether every value is known to be UTF-8. If not, none was checked.
     pub is_text: bool,
 }
 
@@ -58,7 +58,7 @@ pub fn decode_all(input: &mut Input<'_>, rows: usize) -> Result<Decoded, Flaw> {
     decode(input, &Selection::new(rows, std::slice::from_ref(&(0..rows))))
 }
 
-/// Reads `rows` packed lengths and sums them up: `rows + 1` offsets from 0, none over what a page may hold.
+/// Decodes `rows` packed lengths and adds them up to `rows + 1` offsets from 0. None exceeds the limit of a page.
 pub fn decode_offsets(input: &mut Input<'_>, rows: usize) -> Result<Vec<i32>, Flaw> {
     check_decoded_bytes(rows + 1, 4)?;
     let lengths = packed::decode_all(input, rows, |length| length)?;

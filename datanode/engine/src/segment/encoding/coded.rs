@@ -1,5 +1,5 @@
-//! Integers as version 2 has them: like [`binned`](super::binned), but with one zstd frame of symbols and differences
-//! that run through the whole page, so that it is decoded as a whole. Only read.
+//! Integers as version 2 stores them: like [`binned`](super::binned), but with one zstd frame of symbols, and with
+//! differences that run through the whole page. So a page can only be decoded as a whole. No longer written.
 //!
 //! ```text
 //! offset  size  field
@@ -15,8 +15,8 @@
 //!     ..   8*e  its whole number n, in place of s * 2^l + low bits
 //! ```
 //!
-//! With n = s * 2^l + low bits, a row is x + (n + b) * u, where x is the value before it (the first value for the first
-//! row) or the first value. All of it wraps.
+//! With n = s * 2^l + low bits, a row is x + (n + b) * u. With differences x is the value before it, and f for the
+//! first row. Otherwise x is always f. All arithmetic wraps.
 
 use super::bitpack::{self, BLOCK, packed_bytes};
 use super::section;
@@ -25,7 +25,7 @@ use super::{Flaw, Input, check_decoded_bytes};
 const DELTA_BIT: u8 = 0x80;
 const LOW_BITS_MAX: u32 = 56;
 
-/// What stands before the values, checked.
+/// The parts of a page, validated, before its values are decoded.
 struct Body<'a> {
     delta: bool,
     low: u32,
@@ -37,7 +37,7 @@ struct Body<'a> {
     exceptions: Exceptions<'a>,
 }
 
-/// Exceptions that are still to come, by row.
+/// Exceptions that were not applied yet, by row.
 struct Exceptions<'a> {
     rows: &'a [[u8; 4]],
     numbers: &'a [[u8; 8]],
@@ -54,7 +54,7 @@ pub fn decode<T: Copy + Default>(
     let mut values = vec![T::default(); rows];
     #[cfg(target_arch = "x86_64")]
     if is_x86_feature_detected!("avx2") {
-        // SAFETY: the processor has AVX2, as asked just now.
+        // SAFETY: the processor has AVX2, as checked just above.
         unsafe { decode_into_avx2(&mut body, &mut values, convert) };
         return body.exceptions.finish().map(|()| values);
     }
@@ -130,7 +130,7 @@ fn decode_into<T: Copy>(body: &mut Body<'_>, values: &mut [T], convert: impl Fn(
 }
 
 impl Exceptions<'_> {
-    /// Puts those of the block that begins at `start` in place.
+    /// Applies the exceptions of the block that begins at `start`.
     fn patch(&mut self, start: usize, rows: usize, block: &mut [u64; BLOCK]) {
         while let ([row, later_rows @ ..], [number, later_numbers @ ..]) = (self.rows, self.numbers) {
             let Some(at) = (u32::from_le_bytes(*row) as usize).checked_sub(start).filter(|at| *at < rows) else {
@@ -141,7 +141,8 @@ impl Exceptions<'_> {
         }
     }
 
-    /// One that is left over has a row that does not exist, or that comes before the one ahead of it.
+    /// An exception that is left over has a row outside of the page, or one that precedes the row of the exception
+    /// before it.
     fn finish(&self) -> Result<(), Flaw> {
         if self.rows.is_empty() { Ok(()) } else { Err(Flaw("an exception lies outside its page")) }
     }

@@ -1,4 +1,4 @@
-//! One value for all rows of a page. NULL rows do not count: they have their mask.
+//! One value for all rows of a page. NULL rows are ignored, since the null mask marks them.
 
 use super::plain::Fixed;
 use super::{Flaw, Input, check_decoded_bytes};
@@ -6,7 +6,7 @@ use super::{Flaw, Input, check_decoded_bytes};
 /// Bytes of the one value, or `None` when there are several. `same` tells equality bit for bit.
 pub fn estimate<T: Fixed>(values: &[T], same: impl Fn(&T, &T) -> bool) -> Option<usize> {
     let (first, rest) = values.split_first()?;
-    // In runs, so that the comparison of a run can be done without a branch per value.
+    // Compared in runs, so that the loop over a run needs no branch per value.
     rest.chunks(256).all(|run| run.iter().fold(true, |all, value| all & same(first, value))).then_some(T::WIDTH_BYTES)
 }
 

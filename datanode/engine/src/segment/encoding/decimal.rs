@@ -1,8 +1,8 @@
-//! Floats whose values are whole numbers or decimals of some places, kept as integers (the idea of ALP, SIGMOD 2024,
-//! with one scale per page). Where ALP multiplies, this divides by a power of ten, which gives the nearest float of the
-//! decimal, hence what parsing its text gave, for every integer below 2^51 and every power up to 10^22; trailing zeros
-//! of large numbers are left to the integers' unit. Every value is compared bit for bit when it is encoded, and those
-//! that differ (NaN, infinities, -0.0, more places) are kept apart, raw.
+//! Floats that are whole numbers or decimals with some places, stored as integers (the idea of ALP, SIGMOD 2024, with
+//! one scale per page). ALP multiplies, this code divides by a power of ten. The division gives the float that is
+//! nearest to the decimal, which is also what parsing its text gives. This holds for every integer below 2^51 and every
+//! power up to 10^22; trailing zeros of large numbers are left to the integers' unit. Every value is compared bit for
+//! bit when it is encoded. Values that differ (NaN, infinities, -0.0, more places) are stored separately, raw.
 //!
 //! ```text
 //! offset  size  field
@@ -24,11 +24,11 @@ use super::{Encoding, Flaw, Input, integers, packed};
 /// Divisors by scale, each exact.
 const POWERS: [f64; 18] =
     [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17];
-/// Added to a float below 2^51 it pushes the fraction out and leaves the integer in the low bits of the mantissa, also
-/// for negative numbers: 1.5 * 2^52. Vector units without a conversion to i64 do this in two instructions.
+/// 1.5 * 2^52. Added to a float below 2^51, it drops the fraction and leaves the integer in the low bits of the
+/// mantissa, also for negative numbers. Vector units without a conversion to i64 do this in two instructions.
 const MAGIC: f64 = 6_755_399_441_055_744.0;
 const INTEGER_MAX: f64 = (1u64 << 51) as f64;
-/// One exception in 16 rows costs as much as 6 bits on every row would.
+/// At most one row in 16 may be an exception: that costs as much as 6 bits more on every row.
 const EXCEPTIONS_PART: usize = 16;
 const SAMPLE: usize = 256;
 
@@ -46,14 +46,15 @@ pub trait Float: Fixed + PartialOrd {
         self.to_bits() == other.to_bits()
     }
 
-    /// Its bits as an integer that is greater for a greater float, and near for one that is near.
+    /// The bits as an integer that keeps the order of floats, so that floats near one another give integers near one
+    /// another.
     #[inline(always)]
     fn to_ordered(self) -> i64 {
         let signed = (self.to_bits() << (64 - Self::BITS)) as i64 >> (64 - Self::BITS);
         signed ^ ((signed >> 63) & Self::MAGNITUDE)
     }
 
-    /// The float that [`to_ordered`](Self::to_ordered) gave.
+    /// The float from which [`to_ordered`](Self::to_ordered) made this integer.
     #[inline(always)]
     fn of_ordered(ordered: i64) -> Self {
         Self::of_bits((ordered ^ ((ordered >> 63) & Self::MAGNITUDE)) as u64)
@@ -105,14 +106,14 @@ impl Float for f32 {
     }
 }
 
-/// The integers to pack and the rows that are none.
+/// The integers to pack, and the rows that are not decimals.
 #[derive(Debug)]
 pub struct Plan {
     scale: usize,
     exceptions: Vec<u32>,
     integers: Vec<i64>,
     pub plan: integers::Plan,
-    /// Exact but where the integers are binned.
+    /// Exact size, except when the integers are binned.
     pub bytes: usize,
 }
 
@@ -138,7 +139,7 @@ pub fn estimate<T: Float>(values: &[T]) -> Option<Plan> {
     Some(Plan { scale, exceptions, integers, plan, bytes })
 }
 
-/// The smallest scale at which nearly all of a sample are decimals.
+/// The least scale at which nearly all values of a sample are decimals.
 fn pick_scale<T: Float>(values: &[T]) -> Option<usize> {
     let step = values.len().div_ceil(SAMPLE).max(1);
     let sample: Vec<T> = values.iter().step_by(step).copied().collect();
@@ -175,7 +176,7 @@ fn set_apart<T: Float>(block: &[T], scale: usize, start: usize, targets: &mut [i
     }
 }
 
-/// Gives every exception the integer of the row before, so that it does not widen its block.
+/// Gives every exception the integer of the row before it, so that no exception widens its block.
 fn repeat_into_exceptions(integers: &mut [i64], exceptions: &[u32], first: usize) {
     if first == 0 {
         let next = (0..).zip(exceptions).take_while(|(row, exception)| *row == **exception).count();
@@ -210,7 +211,7 @@ pub fn decode<T: Float>(encoding: Encoding, input: &mut Input<'_>, selection: &S
     let shifted = |integer: i64| f64::from_bits((integer as u64).wrapping_add(MAGIC.to_bits())) - MAGIC;
     let mut values = match (encoding, scale) {
         (Encoding::Decimal, _) => packed::decode(input, selection, |integer| T::from_f64(shifted(integer) / power))?,
-        // A division takes longer than all the rest.
+        // Without places there is no division, which takes longer than all the rest.
         (_, 0) => integers::decode_nested(input, selection, |integer| T::from_f64(shifted(integer)))?,
         _ => integers::decode_nested(input, selection, |integer| T::from_f64(shifted(integer) / power))?,
     };

@@ -4,7 +4,8 @@
 //! offset  size  field
 //!      0     4  number of entries d, 1..=65536
 //!      4    ..  entries: a section that holds their lengths, packed, then their bytes
-//!     ..     n  a code 0..d for each row: integers with the number of their encoding; a NULL row repeats the one before
+//!     ..     n  a code 0..d for each row: integers with the number of their encoding; a NULL row repeats the code
+//!               of the row before
 //! ```
 //!
 //! In version 1 the entries are no section and the codes always packed, without a number.
@@ -19,9 +20,9 @@ use super::section;
 use super::selection::Selection;
 use super::{Coders, DECODED_BYTES_MAX, Encoding, Flaw, Input, check_decoded_bytes, integers, packed, runs};
 
-/// Entries of one page's dictionary.
+/// Most entries of a page's dictionary.
 pub const ENTRIES_MAX: usize = 1 << 16;
-/// Rows before a dictionary is given up because most values are new.
+/// A dictionary is given up when it has more entries than this plus one for every two rows.
 const PATIENCE_ROWS: usize = 1024;
 /// Entries up to this length are copied as one vector.
 const SHORT_BYTES: usize = 16;
@@ -33,11 +34,11 @@ pub struct Plan<'a> {
     codes: Vec<i64>,
     lengths: packed::Plan,
     plan: integers::Plan,
-    /// Before the entries are compressed.
+    /// Size before the entries are compressed.
     pub bytes: usize,
 }
 
-/// XXH3 of the whole key at once: the keys are single byte slices.
+/// XXH3 over the whole key at once: each key is a single byte slice.
 #[derive(Default)]
 struct KeyHasher(u64);
 
@@ -46,7 +47,7 @@ impl Hasher for KeyHasher {
     fn write(&mut self, bytes: &[u8]) {
         self.0 ^= xxhash_rust::xxh3::xxh3_64(bytes);
     }
-    // The length that slices add: it is in the hash of the bytes already.
+    // Ignores the length that slices add: the hash of the bytes covers it already.
     #[inline]
     fn write_usize(&mut self, _: usize) {}
     fn finish(&self) -> u64 {
@@ -99,7 +100,7 @@ pub fn encode(plan: &Plan<'_>, coders: &mut Coders, out: &mut Vec<u8>) {
     integers::encode_nested(&plan.codes, &plan.plan, &mut coders.codes, out);
 }
 
-/// Decoded entries and the codes of the wanted rows, before these are spelled out.
+/// Decoded entries and the codes of the wanted rows, before codes are replaced by their entries.
 #[derive(Debug)]
 pub struct Codes {
     pub entries: Decoded,
@@ -109,7 +110,7 @@ pub struct Codes {
 /// Codes, each below the number of entries.
 #[derive(Debug)]
 pub enum CodeRows {
-    /// How many rows have which code.
+    /// Number of rows and their code, for each run.
     Runs(Vec<(usize, u32)>),
     Each(Vec<u32>),
 }
@@ -137,7 +138,7 @@ pub fn decode_codes(encoding: Encoding, input: &mut Input<'_>, selection: &Selec
     if count == 0 || count > ENTRIES_MAX {
         return Err(Flaw("a dictionary has an impossible number of entries"));
     }
-    // A code that does not fit u32 must not come out as another one.
+    // A code that does not fit into u32 must not turn into a valid one.
     let code = |code| u32::try_from(code).unwrap_or(u32::MAX);
     let (entries, rows) = if encoding == Encoding::Dictionary {
         (super::bytes::decode_all(input, count)?, CodeRows::Each(packed::decode(input, selection, code)?))
@@ -166,13 +167,13 @@ fn decode_rows(
     }
 }
 
-/// Spells out every row; NULL rows are empty.
+/// Replaces every row's code by its entry; NULL rows are empty.
 pub fn spell(codes: Codes, nulls: Option<&NullBuffer>) -> Result<Decoded, Flaw> {
     let spelled = match codes.rows {
         CodeRows::Runs(runs) if nulls.is_none() => spell_runs(&codes.entries, &runs),
         rows => spell_each(&codes.entries, &rows.into_each(), nulls),
     }?;
-    // Looking at few entries saves looking at many rows.
+    // A check of few entries saves a check of many rows.
     let is_text = codes.entries.offsets.len() <= spelled.offsets.len() && are_texts(&codes.entries);
     Ok(Decoded { is_text, ..spelled })
 }
@@ -188,7 +189,7 @@ fn spell_runs(entries: &Decoded, runs: &[(usize, u32)]) -> Result<Decoded, Flaw>
     check_decoded_bytes(rows + 1, 4)?;
     let mut total = 0usize;
     for (rows, code) in runs {
-        // Neither factor is larger than a page may have bytes, and neither is the sum so far.
+        // This cannot overflow: neither factor exceeds the limit of a page, nor does the sum so far.
         total += rows * entry(*code).len();
         check_decoded_bytes(total, 1)?;
     }
@@ -200,7 +201,7 @@ fn spell_runs(entries: &Decoded, runs: &[(usize, u32)]) -> Result<Decoded, Flaw>
         let end = start + rows * entry.len();
         bytes.extend_from_slice(if *rows > 0 { entry } else { &[] });
         while bytes.len() < end {
-            // Twice as much each time.
+            // Each round doubles the copied part.
             let more = (bytes.len() - start).min(end - bytes.len());
             bytes.extend_from_within(start..start + more);
         }
@@ -217,7 +218,7 @@ fn spell_each(entries: &Decoded, codes: &[u32], nulls: Option<&NullBuffer>) -> R
         let null = nulls.is_some_and(|nulls| nulls.is_null(row));
         let span = &entries.offsets[*code as usize..][..2];
         end += if null { 0 } else { (span[1] - span[0]) as usize };
-        // One more than a page may hold ends the loop before an offset can overflow.
+        // Checked for every row, so that the loop ends before an offset can overflow.
         if end > DECODED_BYTES_MAX {
             return Err(Flaw("the decoded values would be larger than a page may be"));
         }
@@ -227,7 +228,7 @@ fn spell_each(entries: &Decoded, codes: &[u32], nulls: Option<&NullBuffer>) -> R
     match short_entries(entries) {
         Some(table) => {
             for (code, start) in codes.iter().zip(&offsets) {
-                // A short entry is copied with its padding; the next row overwrites that.
+                // A short entry is copied with its padding, which the next row overwrites.
                 bytes[*start as usize..][..SHORT_BYTES].copy_from_slice(&table[*code as usize]);
             }
         }
@@ -243,7 +244,7 @@ fn spell_each(entries: &Decoded, codes: &[u32], nulls: Option<&NullBuffer>) -> R
     Ok(Decoded { offsets, bytes, is_text: false })
 }
 
-/// All entries padded to one length, when all are short.
+/// All entries padded to one length, if all of them are short.
 fn short_entries(entries: &Decoded) -> Option<Vec<[u8; SHORT_BYTES]>> {
     let mut table = Vec::with_capacity(entries.offsets.len() - 1);
     for span in entries.offsets.windows(2) {

@@ -1,17 +1,17 @@
-//! Rows whose values do not fit an encoding and are kept apart: their numbers, ascending, 4 bytes each.
+//! Rows whose values do not fit an encoding and are stored separately: their row numbers, ascending, 4 bytes each.
 
 use std::ops::Range;
 
 use super::{Flaw, Input};
 
-/// The rows, which were checked.
+/// Validated row numbers.
 #[derive(Clone, Copy, Debug)]
 pub struct Exceptions<'a> {
     rows: &'a [[u8; 4]],
 }
 
 impl<'a> Exceptions<'a> {
-    /// Reads so many, of a page with `rows` rows.
+    /// Reads `count` row numbers of a page with `rows` rows.
     pub fn read(input: &mut Input<'a>, count: usize, rows: usize) -> Result<Self, Flaw> {
         let exceptions = Self { rows: input.take(count * 4)?.as_chunks().0 };
         let is_sorted = exceptions.rows.windows(2).all(|pair| row(&pair[0]) < row(&pair[1]));
@@ -21,7 +21,7 @@ impl<'a> Exceptions<'a> {
         Err(Flaw("an exception lies outside its page"))
     }
 
-    /// Those among the rows: the place in the list, and the row counted from the first of `rows`.
+    /// Exceptions among `rows`: the position in the list, and the row relative to the first of `rows`.
     #[inline(always)]
     pub fn within(&self, rows: Range<usize>) -> impl Iterator<Item = (usize, usize)> {
         let first = if self.rows.is_empty() { 0 } else { self.rows.partition_point(|at| row(at) < rows.start) };

@@ -1,4 +1,4 @@
-//! Which encoding integers take: the one loop that chooses. Used for columns of integers and within other encodings,
+//! Chooses the encoding of integers, in one place for all. Used for columns of integers and within other encodings,
 //! where one byte, the [`Encoding`]'s number, comes first.
 
 use super::huffman::Codes;
@@ -6,11 +6,12 @@ use super::plain::Fixed;
 use super::selection::Selection;
 use super::{Encoding, Flaw, Input, binned, coded, constant, packed, runs};
 
-/// Binned integers are read back more slowly than packed ones: they must save one byte in so many,
+/// Binned integers are read more slowly than packed ones. So they must save 1 / 10 of the bytes, or two bits a value if
+/// that is less.
 const BINNED_SAVES_PART: usize = 10;
-/// or two bits a value, which is less for wide ones.
+/// Values for which a saving of one byte is enough in any case: two bits a value.
 const BINNED_SAVES_VALUES: usize = 4;
-/// Values that take less than this part of a byte each are small enough, and read faster as they are.
+/// Packed values that take at most 1 / 8 of a byte each are small enough, and are read faster than binned ones.
 const SMALL_PART: usize = 8;
 
 /// The encoding that was chosen.
@@ -32,7 +33,7 @@ impl Plan {
         }
     }
 
-    /// Exact but for binned integers.
+    /// Exact size, except for binned integers.
     pub fn bytes(&self) -> usize {
         match self {
             Self::Constant => size_of::<i64>(),
@@ -43,7 +44,7 @@ impl Plan {
     }
 }
 
-/// The smallest encoding, or nearly so where that is read back faster.
+/// The smallest encoding, or one that is nearly as small and is read faster.
 pub fn estimate(values: &[i64]) -> Plan {
     if constant::estimate(values, |a, b| a == b).is_some() {
         return Plan::Constant;
@@ -65,7 +66,7 @@ pub fn estimate(values: &[i64]) -> Plan {
     }
 }
 
-/// Appends the values as the plan made from them says.
+/// Appends the values as their plan says.
 pub fn encode(values: &[i64], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>) {
     match plan {
         Plan::Constant => constant::encode(values[0], out),
@@ -75,7 +76,7 @@ pub fn encode(values: &[i64], plan: &Plan, known: &mut Codes, out: &mut Vec<u8>)
     }
 }
 
-/// Decodes the wanted ones of as many integers as the selection has rows, each passed through `convert`.
+/// Decodes the wanted rows of a page of integers, each passed through `convert`.
 pub fn decode<T: Copy + Default>(
     encoding: Encoding,
     input: &mut Input<'_>,
@@ -111,7 +112,7 @@ pub fn decode_nested<T: Copy + Default>(
     decode(encoding, input, selection, convert)
 }
 
-/// The number that comes before nested integers.
+/// Reads the number of the encoding that comes before nested integers.
 pub fn nested_encoding(input: &mut Input<'_>) -> Result<Encoding, Flaw> {
     Encoding::from_code(input.u8()?).ok_or(Flaw("integers have an unknown encoding"))
 }

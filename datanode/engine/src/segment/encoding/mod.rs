@@ -1,11 +1,10 @@
 //! Light encodings of pages. Each file is one encoding with three moments: `estimate` (bytes it would take, before
 //! zstd, or `None` where it does not apply), `encode`, `decode`. All are lossless for every bit pattern.
 //!
-//! Reading takes which rows are wanted ([`selection`]): blocks without such rows are not decoded, where an encoding has
-//! blocks.
+//! A read names the rows that are wanted ([`selection`]). Encodings in blocks do not decode blocks without such rows.
 //!
-//! Decoding takes any bytes: it gives a [`Flaw`] or values, never panics, and no allocation of it is larger than
-//! [`DECODED_BYTES_MAX`]; at most [`DECODED_PARTS_MAX`] such are alive at once.
+//! Decoders accept any bytes: they return a [`Flaw`] or values, and never panic. No allocation is larger than
+//! [`DECODED_BYTES_MAX`], and at most [`DECODED_PARTS_MAX`] such allocations exist at once.
 
 pub mod binned;
 pub mod bitmap;
@@ -29,12 +28,12 @@ pub mod split;
 use huffman::Codes;
 use section::SectionWriter;
 
-/// Most bytes that one decoded page may take. A row group is cut at far less
-/// ([`ROW_GROUP_BYTES_MAX`](crate::segment::ROW_GROUP_BYTES_MAX)); only a single value of the longest message can come
+/// Most bytes that one decoded page may take. Row groups are cut at far less
+/// ([`ROW_GROUP_BYTES_MAX`](crate::segment::ROW_GROUP_BYTES_MAX)). Only a single value of the longest message can come
 /// near: 64 MiB on the wire.
 pub const DECODED_BYTES_MAX: usize = 128 << 20;
 
-/// The values as stored before zstd, codes, entries and rows of a dictionary: the most that a page has at one time.
+/// Most large allocations of a page at one time: the values before zstd, and codes, entries and rows of a dictionary.
 pub const DECODED_PARTS_MAX: usize = 4;
 
 /// How the values of a page are encoded. The numbers are part of the file format.
@@ -47,9 +46,9 @@ pub enum Encoding {
     Plain = 1,
     /// One value for all rows.
     Constant = 2,
-    /// Integers in blocks of 1024: frame of reference or deltas, bit-packed, outliers apart.
+    /// Integers in blocks of 1024: frame of reference or deltas, bit-packed, with outliers stored separately.
     Packed = 3,
-    /// Floats that are whole numbers of some 10^-s, as packed integers, the others apart.
+    /// Floats that are whole numbers of some 10^-s, as packed integers. Other floats are stored separately.
     Decimal = 4,
     /// Distinct values and packed codes.
     Dictionary = 5,
@@ -63,7 +62,7 @@ pub enum Encoding {
     Coded = 9,
     /// Integers as packed lengths and values of runs. Since version 2, like all below.
     Runs = 10,
-    /// Floats that are whole numbers of some 10^-s, as integers of any encoding, the others apart.
+    /// Floats that are whole numbers of some 10^-s, as integers of any encoding. Other floats are stored separately.
     Scaled = 11,
     /// Floats whose bits, in the order of their values, are integers of any encoding.
     Ordered = 12,
@@ -71,15 +70,15 @@ pub enum Encoding {
     Real = 13,
     /// Distinct values, compressed, and codes of any encoding of integers.
     Terms = 14,
-    /// Integers as Huffman-coded bins and packed bits within them, in blocks that stand alone (of 1024 rows in version 3,
-    /// of 256 since version 4). Since version 3, like all below.
+    /// Integers as Huffman-coded bins and packed bits within them, in independent blocks (of 1024 rows in version 3, of
+    /// 256 since version 4). Since version 3, like all below.
     Binned = 15,
-    /// Floats as Huffman-coded high bits and packed low bits, in blocks that stand alone.
+    /// Floats as Huffman-coded high bits and packed low bits, in independent blocks.
     Split = 16,
 }
 
 impl Encoding {
-    /// The encoding of that number in a file.
+    /// The encoding that has this number in a file.
     pub fn from_code(code: u8) -> Option<Self> {
         Some(match code {
             0 => Self::Null,
@@ -103,13 +102,13 @@ impl Encoding {
         })
     }
 
-    /// The number that stands for it in a file.
+    /// The number of the encoding in a file.
     pub fn code(self) -> u8 {
         self as u8
     }
 }
 
-/// What a writer has for all its pages.
+/// State that a writer shares among all its pages.
 pub struct Coders {
     pub sections: SectionWriter,
     pub codes: Codes,
@@ -121,12 +120,12 @@ impl Coders {
     }
 }
 
-/// What is wrong with bytes that do not decode. Whoever knows the place adds it.
+/// Why bytes cannot be decoded. Callers that know the place of the bytes add it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Flaw(pub &'static str);
 
-/// Bytes to decode, taken from the front.
+/// Bytes to decode, consumed from the front.
 #[derive(Clone, Copy, Debug)]
 pub struct Input<'a> {
     bytes: &'a [u8],
@@ -166,18 +165,18 @@ impl<'a> Input<'a> {
         Ok(i64::from_le_bytes(self.array()?))
     }
 
-    /// All that is left.
+    /// All remaining bytes.
     pub fn rest(&mut self) -> &'a [u8] {
         std::mem::take(&mut self.bytes)
     }
 
-    /// Refuses bytes after the last value: an encoder leaves none.
+    /// Refuses bytes after the last value, since no encoder writes any.
     pub fn finish(self) -> Result<(), Flaw> {
         if self.bytes.is_empty() { Ok(()) } else { Err(Flaw("bytes are left over after the last value")) }
     }
 }
 
-/// Refuses what would take more memory than a page may.
+/// Refuses values that would take more memory than a page may.
 pub fn check_decoded_bytes(rows: usize, width_bytes: usize) -> Result<(), Flaw> {
     match rows.checked_mul(width_bytes) {
         Some(bytes) if bytes <= DECODED_BYTES_MAX => Ok(()),

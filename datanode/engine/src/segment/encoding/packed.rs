@@ -1,6 +1,6 @@
-//! Integers in blocks of 1024, each block as offsets from a base or as deltas from the value before, whichever is
-//! smaller; bit-packed at the width that costs least, with the few values that need more bits kept apart (PFOR,
-//! ICDE 2006), so that the jump at a series' border does not widen its block.
+//! Integers in blocks of 1024. Each block has offsets from a base, or deltas from the value before, whichever is
+//! smaller, bit-packed at the cheapest width. The few values that need more bits are stored separately (PFOR, ICDE
+//! 2006), so that the jump between two series does not widen its block.
 //!
 //! ```text
 //! offset  size      field, once per block of 1024 rows
@@ -27,10 +27,10 @@ const TIGHT: u8 = 1;
 const HEADER_BYTES: usize = 12;
 const FIRST_BYTES: usize = 8;
 const EXCEPTION_BYTES: usize = 10;
-/// Values that are looked at to find a base that outliers do not spoil.
+/// Size of the sample that finds a base which outliers do not spoil.
 const SAMPLE: usize = 64;
 
-/// How each block will be written, and how long that is.
+/// How each block will be written, and the size of all blocks.
 #[derive(Debug, Default)]
 pub struct Plan {
     blocks: Vec<Fit>,
@@ -46,7 +46,7 @@ struct Fit {
     bytes: usize,
 }
 
-/// Looks at all values and decides on every block.
+/// Decides how to write every block, from all of its values.
 pub fn estimate(values: &[i64]) -> Plan {
     let mut plan = Plan { blocks: Vec::with_capacity(values.len().div_ceil(BLOCK)), bytes: 0 };
     let mut deltas = [0i64; BLOCK];
@@ -69,7 +69,7 @@ pub fn estimate(values: &[i64]) -> Plan {
     plan
 }
 
-/// The cheapest base and width for the values taken as offsets, in a block of so many rows.
+/// The cheapest base and width for values that are offsets, in a block of `rows` rows.
 fn fit(values: &[i64], rows: usize) -> Fit {
     let (min, max) = values.iter().fold((i64::MAX, i64::MIN), |(min, max), value| (min.min(*value), max.max(*value)));
     if values.is_empty() || min == max {
@@ -79,7 +79,7 @@ fn fit(values: &[i64], rows: usize) -> Fit {
     let width = bit_length(max.wrapping_sub(min) as u64);
     let whole = Fit { delta: false, base: min, width, bytes: HEADER_BYTES + tight_bytes(width, rows) };
     let (low, high) = bulk(values, min);
-    // Two bits saved are 256 bytes of a whole block: worth a closer look.
+    // Exceptions are tried only if they may save two bits a value, which are 256 bytes of a whole block.
     if bit_length(high.wrapping_sub(low) as u64) + 2 > width {
         return whole;
     }
@@ -87,8 +87,8 @@ fn fit(values: &[i64], rows: usize) -> Fit {
     if apart.bytes < whole.bytes { apart } else { whole }
 }
 
-/// Where most of the values lie: the median of a sample, less and more than which by twice the range of its middle
-/// three quarters, a normal distribution has one value in 100,000.
+/// Range of most of the values: the median of a sample, plus and minus twice the range of its middle three quarters. Of
+/// a normal distribution, one value in 100,000 lies outside.
 fn bulk(values: &[i64], min: i64) -> (i64, i64) {
     let mut sample = [0i64; SAMPLE];
     for (i, slot) in sample.iter_mut().enumerate() {
@@ -100,7 +100,7 @@ fn bulk(values: &[i64], min: i64) -> (i64, i64) {
     (median.saturating_sub(spread).max(min), median.saturating_add(spread))
 }
 
-/// The width at which packed bits and exceptions together are shortest.
+/// The width at which packed bits and exceptions together take the fewest bytes.
 fn fit_with_exceptions(values: &[i64], base: i64, rows: usize) -> Fit {
     let mut counts = [0usize; 65];
     for value in values {
@@ -118,7 +118,7 @@ fn fit_with_exceptions(values: &[i64], base: i64, rows: usize) -> Fit {
     Fit { delta: false, base, width: best.1, bytes: best.0 }
 }
 
-/// Appends the values as the plan made from them says.
+/// Appends the values as their plan says.
 pub fn encode(values: &[i64], plan: &Plan, out: &mut Vec<u8>) {
     out.reserve(plan.bytes);
     let mut offsets = [0u64; BLOCK];
@@ -161,7 +161,7 @@ fn encode_block(block: &[i64], fit: &Fit, offsets: &mut [u64; BLOCK], out: &mut 
     out.extend_from_slice(&wide);
 }
 
-/// Decodes the wanted ones of as many integers as the selection has rows, each passed through `convert`.
+/// Decodes the wanted rows of a page of integers, each passed through `convert`.
 pub fn decode<T: Copy + Default>(
     input: &mut Input<'_>,
     selection: &Selection<'_>,
@@ -172,7 +172,7 @@ pub fn decode<T: Copy + Default>(
     SCRATCH.with_borrow_mut(|block| {
         #[cfg(target_arch = "x86_64")]
         if is_x86_feature_detected!("avx2") {
-            // SAFETY: the processor has AVX2, as asked just now.
+            // SAFETY: the processor has AVX2, as checked just above.
             return unsafe { decode_into_avx2(input, selection, block, &mut values, convert) };
         }
         decode_into(input, selection, block, &mut values, convert)
@@ -181,7 +181,8 @@ pub fn decode<T: Copy + Default>(
 }
 
 thread_local! {
-    /// A block while it is decoded; kept, since clearing it takes as long as decoding a short one.
+    /// Buffer for the block that is being decoded. Kept between calls, since clearing it takes as long as decoding a
+    /// short block.
     static SCRATCH: RefCell<[u64; BLOCK]> = const { RefCell::new([0; BLOCK]) };
 }
 
@@ -235,14 +236,14 @@ fn skip_blocks(input: &mut Input<'_>, blocks: Range<usize>, rows: usize) -> Resu
     Ok(())
 }
 
-/// What stands before a block's bits.
+/// Header of a block, before its bits.
 struct Head {
     width: u32,
     is_tight: bool,
     packed_bytes: usize,
     exceptions: usize,
     base: u64,
-    /// Of deltas.
+    /// First value, if the block has deltas.
     first: Option<u64>,
 }
 

@@ -1,4 +1,4 @@
-//! Values of fixed width, little endian, one after another. What everything else is measured against.
+//! Values of fixed width, little endian, one after another. Any other encoding must be smaller than this one.
 
 use super::selection::Selection;
 use super::{Flaw, Input, check_decoded_bytes};

@@ -1,5 +1,5 @@
-//! Floats as version 2 has them where they are no decimals: like [`split`](super::split), but with one zstd frame of
-//! symbols and exceptions without their rows, so that a page is decoded as a whole. Only read.
+//! Floats as version 2 stores them when they are not decimals: like [`split`](super::split), but with one zstd frame of
+//! symbols, and with exceptions without their rows. So a page can only be decoded as a whole. No longer written.
 //!
 //! ```text
 //! offset  size  field
@@ -30,7 +30,7 @@ pub fn decode<T: Float>(input: &mut Input<'_>, rows: usize) -> Result<Vec<T>, Fl
         return Err(Flaw("a page of reals has an impossible header"));
     }
     let low = T::BITS - high;
-    // A code without entry reads as zeros; none is written.
+    // A symbol without an entry is read as zeros; no encoder writes one.
     let mut table = [0u64; 256];
     for (slot, entry) in table.iter_mut().zip(input.take(entries * 2)?.as_chunks::<2>().0) {
         *slot = u64::from(u16::from_le_bytes(*entry)) << low;

@@ -12,7 +12,7 @@ use std::ops::Range;
 use super::selection::Selection;
 use super::{Flaw, Input, check_decoded_bytes, packed};
 
-/// Runs are worth a look where they have at least so many rows each.
+/// Least average length of runs for which this encoding is tried.
 const RUN_ROWS_MIN: usize = 8;
 
 #[derive(Debug)]
@@ -46,7 +46,7 @@ pub fn encode(plan: &Plan, out: &mut Vec<u8>) {
     packed::encode(&plan.values, &plan.packed_values, out);
 }
 
-/// Decodes the wanted ones of as many integers as the selection has rows, each passed through `convert`.
+/// Decodes the wanted rows of a page of integers, each passed through `convert`.
 pub fn decode<T: Copy + Default>(
     input: &mut Input<'_>,
     selection: &Selection<'_>,
@@ -60,7 +60,7 @@ pub fn decode<T: Copy + Default>(
     Ok(values)
 }
 
-/// How many of the wanted rows have which value, in their order.
+/// Number of wanted rows and their value, for each run, in order.
 pub fn decode_parts<T: Copy + Default>(
     input: &mut Input<'_>,
     selection: &Selection<'_>,
@@ -86,7 +86,7 @@ pub fn decode_parts<T: Copy + Default>(
     Ok(parts)
 }
 
-/// The runs of as many rows: which rows each has, which follow one another without a gap, and its value.
+/// The runs of a page with `rows` rows: the range of rows of each run, without gaps, and its value.
 pub fn decode_runs<T: Copy + Default>(
     input: &mut Input<'_>,
     rows: usize,

@@ -1,4 +1,4 @@
-//! Parts of a page that are squeezed on their own, so that what lies beside them stays as it is.
+//! Parts of a page that are compressed separately, so that the parts beside them can stay uncompressed.
 //!
 //! ```text
 //! offset  size  field
@@ -14,14 +14,14 @@ use zstd::bulk::{Compressor, Decompressor};
 
 use super::{DECODED_BYTES_MAX, Flaw, Input};
 
-/// Sections below this gain nothing over zstd's own header.
+/// Least size of a section that is compressed: for smaller ones zstd's own header takes what is saved.
 const ZSTD_BYTES_MIN: usize = 48;
-/// zstd must save one byte in so many, or the bytes stay as they are: reading them back then costs nothing.
+/// Compression must save 1 / 10 of the bytes. Otherwise they stay uncompressed, and reading them back costs nothing.
 pub const ZSTD_SAVES_PART: usize = 10;
-/// Measured: 1 is as small as 3 on bit-packed values and twice as fast.
+/// Level of zstd. Measured: 1 is as small as 3 on bit-packed values and twice as fast.
 pub const ZSTD_LEVEL: i32 = 1;
 
-/// Writes sections. One per writer: its context is reused.
+/// Writes sections. Each writer has one, whose context is reused.
 pub struct SectionWriter {
     compressor: Compressor<'static>,
     squeezed: Vec<u8>,
@@ -42,7 +42,7 @@ impl SectionWriter {
     }
 }
 
-/// The bytes compressed where that saves at least one byte in `saves_part`, else as they are.
+/// The bytes, compressed if that saves at least 1 / `saves_part` of them.
 pub fn squeeze<'a>(
     compressor: &mut Compressor<'_>,
     buffer: &'a mut Vec<u8>,
@@ -62,7 +62,7 @@ pub fn squeeze<'a>(
 }
 
 thread_local! {
-    /// One for all that a thread reads: a context is 94 KiB, and a shard has hundreds of segments open.
+    /// One decompressor for all reads of a thread: a context takes 94 KiB, and a shard has hundreds of segments open.
     static DECOMPRESSOR: RefCell<Decompressor<'static>> = RefCell::default();
 }
 
@@ -85,7 +85,7 @@ pub fn read_symbols<'a>(input: &mut Input<'a>, rows: usize) -> Result<Cow<'a, [u
     if symbols.len() == rows { Ok(symbols) } else { Err(Flaw("a page has not one symbol for each row")) }
 }
 
-/// Decompresses a frame of `raw` bytes, which the caller has found acceptable.
+/// Decompresses a frame to `raw` bytes, a size that the caller has checked.
 pub fn expand(frame: &[u8], raw: usize) -> Result<Vec<u8>, Flaw> {
     let mut bytes = Vec::with_capacity(raw);
     match DECOMPRESSOR.with_borrow_mut(|decompressor| decompressor.decompress_to_buffer(frame, &mut bytes)) {

@@ -1,5 +1,5 @@
-//! Which rows of a page are wanted: ascending ranges without overlap. Encodings in blocks decode only the blocks that
-//! hold such rows.
+//! The wanted rows of a page: ascending ranges without overlap. Encodings in blocks decode only blocks that have such
+//! rows.
 
 use std::ops::Range;
 
@@ -19,15 +19,15 @@ pub struct Selection<'a> {
 pub struct BlockRows<'a> {
     /// Number of the block.
     pub block: usize,
-    /// Rows of the page before the block, and in it.
+    /// First row of the block within the page; `rows` is the length of the block.
     pub start: usize,
     pub rows: usize,
-    /// Of the page; the first and the last may reach out of the block.
+    /// Wanted ranges of the page that touch the block. The first and the last one may extend beyond it.
     ranges: &'a [Range<usize>],
 }
 
 impl<'a> Selection<'a> {
-    /// Of a page with `rows` rows. `ranges` ascend, do not overlap and end within the page: the caller made them.
+    /// Selects rows of a page with `rows` rows. `ranges` must ascend, not overlap and end within the page.
     pub fn new(rows: usize, ranges: &'a [Range<usize>]) -> Self {
         assert!(
             ranges.windows(2).all(|pair| pair[0].end <= pair[1].start)
@@ -38,13 +38,13 @@ impl<'a> Selection<'a> {
         Self { rows, count: ranges.iter().map(ExactSizeIterator::len).sum(), ranges }
     }
 
-    /// Rows of the page.
+    /// Number of rows in the page.
     #[inline(always)]
     pub fn rows(&self) -> usize {
         self.rows
     }
 
-    /// Rows that are wanted.
+    /// Number of wanted rows.
     #[inline(always)]
     pub fn count(&self) -> usize {
         self.count
@@ -58,7 +58,7 @@ impl<'a> Selection<'a> {
         self.ranges
     }
 
-    /// The blocks of `size` rows in which wanted rows lie.
+    /// The blocks of `size` rows that have wanted rows.
     #[inline(always)]
     pub fn blocks(&self, size: usize) -> impl Iterator<Item = BlockRows<'a>> {
         let (all, mut ranges, mut from) = (self.rows, self.ranges, 0);
@@ -72,14 +72,14 @@ impl<'a> Selection<'a> {
             let (start, end) = (block * size, ((block + 1) * size).min(all));
             let within = ranges.iter().take_while(|range| range.start < end).count();
             let rows = BlockRows { block, start, rows: end - start, ranges: &ranges[..within] };
-            // The last of them may go on in the next block.
+            // The last range may continue in the next block.
             ranges = &ranges[within - 1..];
             from = end;
             Some(rows)
         })
     }
 
-    /// The wanted ones of a value for each row of the page.
+    /// Picks the wanted values out of one value for each row of the page.
     pub fn pick<T: Copy>(&self, values: Vec<T>) -> Vec<T> {
         if self.is_whole() {
             return values;
@@ -91,7 +91,7 @@ impl<'a> Selection<'a> {
         picked
     }
 
-    /// The wanted ones of a bit for each row of the page.
+    /// Picks the wanted bits out of one bit for each row of the page.
     pub fn pick_bits(&self, bits: BooleanBuffer) -> BooleanBuffer {
         match self.ranges {
             _ if self.is_whole() => bits,
@@ -108,14 +108,14 @@ impl<'a> Selection<'a> {
 }
 
 impl BlockRows<'_> {
-    /// The wanted rows, counted from the block's first.
+    /// The wanted rows, relative to the block's first row.
     #[inline(always)]
     pub fn parts(&self) -> impl Iterator<Item = Range<usize>> {
         let (start, rows) = (self.start, self.rows);
         self.ranges.iter().map(move |range| range.start.saturating_sub(start)..(range.end - start).min(rows))
     }
 
-    /// Rows of the block up to the last wanted one.
+    /// Number of the block's rows up to the last wanted one.
     #[inline(always)]
     pub fn end(&self) -> usize {
         self.ranges.last().map_or(0, |range| (range.end - self.start).min(self.rows))
@@ -128,7 +128,7 @@ mod tests {
 
     use super::*;
 
-    /// Ranges over some of so many rows.
+    /// Ranges over some of `rows` rows.
     pub fn random_ranges(random: &mut impl Rng, rows: usize) -> Vec<Range<usize>> {
         let mut borders: Vec<usize> = (0..random.random_range(0..12)).map(|_| random.random_range(0..=rows)).collect();
         borders.sort_unstable();

@@ -1,6 +1,6 @@
-//! Floats without a decimal in sight: their high bits (sign, exponent, the first of the mantissa) take few values and
-//! become symbols with a Huffman code through a dictionary, their low bits are packed as they are (ALP-RD, SIGMOD 2024,
-//! with a Huffman code where ALP has codes of equal length). Blocks of 1024 rows stand alone.
+//! Floats that are not decimals. The high bits (sign, exponent, beginning of the mantissa) have few distinct values: a
+//! dictionary turns them into symbols with a Huffman code. The low bits are packed unchanged (ALP-RD, SIGMOD 2024, with
+//! a Huffman code where ALP has codes of equal length). Blocks of 1024 rows are independent.
 //!
 //! ```text
 //! offset  size  field
@@ -26,20 +26,20 @@ use super::{Flaw, Input, check_decoded_bytes};
 const ENTRIES_MAX: usize = 255;
 const ESCAPE: u8 = 255;
 const HEADER_BYTES: usize = 8;
-/// Of high bits that are tried: more say more, but take more entries.
+/// Numbers of high bits that are tried: more high bits leave fewer low bits to pack, but need more entries.
 const HIGH_BITS: [u32; 4] = [16, 14, 12, 10];
 const SAMPLE: usize = 1024;
 const ROWS_MIN: usize = 256;
-/// What the description of a code and its streams' lengths take at least, about.
+/// Estimated bytes of a code's description and of its streams' lengths, at least.
 const CODE_BYTES: usize = 24;
 const EXCEPTION_BITS: f64 = 48.0;
 
 #[derive(Debug)]
 pub struct Plan {
     high: u32,
-    /// The most frequent first.
+    /// High bits of each symbol, the most frequent first.
     entries: Vec<u16>,
-    /// About: only the encoded form tells.
+    /// Estimated size: only the encoded form has the exact one.
     pub bytes: usize,
 }
 
@@ -69,7 +69,7 @@ fn survey<T: Float>(sample: &[u64], high: u32, rows: usize) -> Plan {
     }
     counts[usize::from(ESCAPE)] = apart as u32;
     let coded = huffman::Code::of(&counts).map_or(0, |code| code.bits(&counts)) as f64;
-    // Those seen once stand for as many that were not seen at all (Good, Turing 1953).
+    // Entries seen once in the sample stand for as many that it does not contain (Good, Turing 1953).
     let unseen = entries.iter().filter(|(count, _)| *count == 1).count();
     let bits = (coded + (apart + unseen) as f64 * EXCEPTION_BITS) / total + f64::from(low);
     let code_bytes = entries.len() / 2 + rows.div_ceil(BLOCK) * 2;
@@ -111,10 +111,10 @@ pub fn encode<T: Float>(values: &[T], plan: &Plan, known: &mut Codes, out: &mut 
     out.extend_from_slice(&exceptions);
 }
 
-/// What stands before the values, checked.
+/// The parts of a page, validated, before its values are decoded.
 struct Body<'a> {
     low: u32,
-    /// High bits by symbol.
+    /// High bits of each symbol.
     entries: [u64; 256],
     symbols: Symbols<'a>,
     lows: &'a [u8],
@@ -122,14 +122,14 @@ struct Body<'a> {
     highs: &'a [[u8; 2]],
 }
 
-/// Decodes the wanted ones of as many floats as the selection has rows.
+/// Decodes the wanted rows of a page of floats.
 pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Vec<T>, Flaw> {
     check_decoded_bytes(selection.count(), T::WIDTH_BYTES)?;
     let body = read_body::<T>(input, selection)?;
     let mut values = Vec::with_capacity(selection.count());
     #[cfg(target_arch = "x86_64")]
     if is_x86_feature_detected!("avx2") && is_x86_feature_detected!("bmi2") {
-        // SAFETY: the processor has AVX2 and BMI2, as asked just now.
+        // SAFETY: the processor has AVX2 and BMI2, as checked just above.
         unsafe { decode_into_avx2(&body, selection, &mut values)? };
         return Ok(values);
     }
@@ -146,7 +146,7 @@ fn read_body<'a, T: Float>(input: &mut Input<'a>, selection: &Selection<'_>) -> 
         return Err(Flaw("a page of split floats has an impossible header"));
     }
     let low = T::BITS - high;
-    // A symbol without entry reads as zeros; none is written.
+    // A symbol without an entry is read as zeros; no encoder writes one.
     let mut entries = [0u64; 256];
     for (slot, entry) in entries.iter_mut().zip(input.take(entry_count * 2)?.as_chunks::<2>().0) {
         *slot = u64::from(u16::from_le_bytes(*entry)) << low;
@@ -171,7 +171,7 @@ fn decode_into<T: Float>(body: &Body<'_>, selection: &Selection<'_>, values: &mu
     let mut block = [0u64; BLOCK];
     let mut blocks = selection.blocks(BLOCK);
     loop {
-        // As many at once as there are lanes.
+        // As many blocks at once as there are lanes.
         let wanted: [Option<BlockRows<'_>>; LANES] = std::array::from_fn(|_| blocks.next());
         let count = wanted.iter().flatten().count();
         if count == 0 {

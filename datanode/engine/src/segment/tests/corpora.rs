@@ -1,4 +1,4 @@
-//! What fuzzing of files and of pieces begins with: a file of each kind and its parts.
+//! Seeds for the fuzzing of files and of pieces: a file of each kind and its parts.
 
 use std::sync::Arc;
 
@@ -42,14 +42,14 @@ fn file() -> Vec<u8> {
     disk.bytes(&file_path()).unwrap()
 }
 
-/// Where the footer begins and ends.
+/// Start and end of the footer.
 fn footer_of(file: &[u8]) -> (usize, usize) {
     let trailer = &file[file.len() - TRAILER_BYTES..];
     let start = u64::from_le_bytes(trailer[..8].try_into().unwrap()) as usize;
     (start, start + u32::from_le_bytes(trailer[8..12].try_into().unwrap()) as usize)
 }
 
-/// What [`pieces_arbitrary`] takes: the bundle at that place without its checksum.
+/// Input of [`pieces_arbitrary`]: the bundle at that place without its checksum.
 fn bundle(file: &[u8], place: &ArchivedFooterPlace, kind: u8, count: usize, rows: usize) -> Vec<u8> {
     let (start, bytes) = (place.offset.to_native() as usize, place.bytes.to_native() as usize);
     let [count, rows] = [count as u16, rows as u16].map(u16::to_le_bytes);
@@ -82,7 +82,7 @@ fn what_fuzzing_of_pieces_begins_with_decodes() {
 fn what_fuzzing_of_files_begins_with_is_a_file_of_each_version() {
     let file = file();
     let (start, end) = footer_of(&file);
-    // What came before version 3 is what stands before the pieces, a vector of 8 bytes.
+    // Before version 3, a footer ended before its pieces, a vector of 8 bytes.
     for (version, footer) in [(2, &file[start..end - 8]), (3, &file[start..end])] {
         Footer::decode(version, footer, start as u64).expect("a footer of its version decodes");
         footer_arbitrary(footer);

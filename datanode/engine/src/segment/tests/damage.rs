@@ -1,4 +1,5 @@
-//! Damaged, cut off, foreign and newer files: an error that names the place, or the same data; never other data.
+//! Damaged, truncated, foreign and newer files give an error that names the place, or the same data, but never other
+//! data.
 
 use meridian_proto::ids::{ChunkId, ClusterId, SegmentId};
 use meridian_proto::types::SqlType;
@@ -41,7 +42,7 @@ fn a_flipped_byte_anywhere_is_an_error_or_changes_nothing() {
             }
         }
     }
-    // Padding aside, every byte counts; those of the footer on top.
+    // Every byte matters except padding. The minimum leaves out the footer, whose bytes give errors as well.
     let pages: u64 = super::open(&OneFile::new(bytes)).row_groups().map(|group| group.page_bytes).sum();
     assert!(errors > 2 * (64 + pages + 32), "{errors} errors, {pages} bytes of pages");
 }
@@ -62,7 +63,7 @@ fn damage_is_named_by_file_row_group_column_and_byte() {
     let reader = super::open(&OneFile::new(bytes.clone()));
     let first_page = 4096;
     let mut damaged = bytes;
-    // Within the header that every page has.
+    // This byte is in the header that every page has.
     damaged[first_page + 5] ^= 4;
     let error = read_all(&OneFile::new(damaged), &table.columns).unwrap_err().to_string();
     assert_eq!(
@@ -74,7 +75,7 @@ fn damage_is_named_by_file_row_group_column_and_byte() {
 #[test]
 fn a_page_that_belongs_elsewhere_is_damage() {
     let (table, bytes) = small_file();
-    // The same bytes as another segment's: its header is made to fit, its pages are not.
+    // The same bytes as another segment: the header's checksum is made valid, those of the pages are not.
     let mut moved = bytes;
     moved[40..48].copy_from_slice(&43u64.to_le_bytes());
     let checksum = crc32c::crc32c(&moved[..60]).to_le_bytes();
@@ -108,7 +109,7 @@ fn a_file_of_another_cluster_chunk_or_number_is_foreign() {
     }
 }
 
-/// Below the checksum: what a decoder does with bytes that no encoder wrote.
+/// Checks, without a checksum in the way, what a decoder does with bytes that no encoder wrote.
 #[test]
 fn arbitrary_pages_decode_or_are_refused() {
     let mut random = ChaCha8Rng::seed_from_u64(22);

@@ -1,5 +1,5 @@
-//! Each encoding on values that were picked to be hard, whether or not the writer would choose it for them: every bit
-//! comes back.
+//! Each encoding, on values that were picked to be hard, whether or not the writer would choose it for them: every bit
+//! must come back.
 
 use std::ops::Range;
 
@@ -17,7 +17,7 @@ use super::super::encoding::{
 };
 use super::some_ranges;
 
-/// Below, at and over the borders of blocks, of symbols and of tables.
+/// Lengths below, at and above the sizes of blocks, symbols and tables.
 const LENGTHS: [usize; 10] = [1, 2, 7, 255, 256, 257, 1023, 1024, 1025, 2500];
 
 /// Bit patterns that are odd as integers or as floats.
@@ -81,7 +81,7 @@ fn sequences() -> Vec<Vec<u64>> {
     sequences
 }
 
-/// Every way in which the integers can be written.
+/// Every plan by which the integers can be written.
 fn plans(values: &[i64]) -> Vec<Plan> {
     let mut plans = vec![Plan::Packed(packed::estimate(values))];
     plans.extend(binned::estimate(values).map(Plan::Binned));
@@ -90,13 +90,13 @@ fn plans(values: &[i64]) -> Vec<Plan> {
     plans
 }
 
-/// Which rows are wanted: all of them, and some.
+/// The wanted rows: all of them, and some.
 fn selections(rows: usize) -> [Vec<Range<usize>>; 2] {
     let all = 0..rows;
     [vec![all], some_ranges(&mut ChaCha8Rng::seed_from_u64(rows as u64), rows)]
 }
 
-/// What `decode` makes of the bytes for each of the [`selections`], beside what it should be.
+/// Checks that `decode` returns the expected values for each of the [`selections`].
 fn check_decoded<T: Copy>(
     bytes: &[u8],
     expected: &[T],
@@ -115,7 +115,7 @@ fn check_decoded<T: Copy>(
     }
 }
 
-/// Encoded in each way; `convert` is what the integers are decoded to.
+/// Encodes the integers in every way; `convert` is applied when they are decoded.
 fn check_integers<T: Copy + Default + PartialEq>(values: &[i64], convert: impl Fn(i64) -> T + Copy) -> usize {
     let expected: Vec<T> = values.iter().map(|value| convert(*value)).collect();
     let plans = plans(values);
@@ -130,7 +130,7 @@ fn check_integers<T: Copy + Default + PartialEq>(values: &[i64], convert: impl F
     plans.len()
 }
 
-/// Encoded in each way in which floats can be.
+/// Encodes the floats in every way.
 fn check_floats<T: Float>(values: &[T]) {
     let same = |a: &T, b: &T| a.same_bits(*b);
     let mut bytes = Vec::new();
@@ -180,7 +180,7 @@ fn floats_come_back_from_every_encoding() {
     for bits in sequences() {
         check_floats(&bits.iter().map(|bits| f64::from_bits(*bits)).collect::<Vec<_>>());
         check_floats(&bits.iter().map(|bits| f32::from_bits(*bits as u32)).collect::<Vec<_>>());
-        // The high half as well: exponents of doubles are none of floats.
+        // The high halves as well, which give floats with other exponents.
         check_floats(&bits.iter().map(|bits| f32::from_bits((*bits >> 32) as u32)).collect::<Vec<_>>());
     }
 }
@@ -204,7 +204,7 @@ fn sixteen_bytes_come_back_from_every_encoding() {
     }
 }
 
-/// As a dictionary, if one applies, and as lengths and bytes.
+/// Encodes the values as a dictionary, if one applies, and as lengths and bytes.
 fn check_bytes(values: &[Option<Vec<u8>>]) {
     let rows = values.len();
     let value = |row: usize| values[row].as_deref();

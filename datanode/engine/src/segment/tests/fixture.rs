@@ -1,15 +1,16 @@
-//! A file of each released version stays readable: `fixtures/segment-v<version>.seg.zst` and the text of what it holds.
+//! A file of each released version stays readable: `fixtures/segment-v<version>.seg.zst`, with its contents as text.
 //!
-//! `MERIDIAN_WRITE_FIXTURES=1` writes those of the newest version anew, which is only right before it is released.
+//! `MERIDIAN_WRITE_FIXTURES=1` rewrites the files of the newest version, which is only right before its release.
+//! `MERIDIAN_WRITE_TEXTS=1` rewrites only the texts, of all versions, which is right when their form changes, not when
+//! other data is read.
 
 use std::fmt::Write;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, Int16Array, TimestampMicrosecondArray};
+use arrow::array::{Array, ArrayRef, AsArray, Int16Array, TimestampMicrosecondArray};
 use arrow::compute::concat_batches;
-use arrow::datatypes::{ArrowPrimitiveType, DataType, Float32Type, Float64Type, UInt32Type, UInt64Type};
-use arrow::util::display::{ArrayFormatter, FormatOptions};
+use arrow::datatypes::DataType;
 use futures::executor::block_on;
 use meridian_proto::schema::TableSchema;
 use rand::SeedableRng;
@@ -22,7 +23,7 @@ use crate::disk::SimulatedDisk;
 use crate::scan::SortKey;
 
 const ROWS: usize = 700;
-/// Columns that are no test data: smallint and timestamptz.
+/// Columns whose values are not random: smallint and timestamptz.
 const SERIES: usize = 1;
 const TIME: usize = 11;
 
@@ -39,7 +40,7 @@ fn store(name: &str, bytes: &[u8]) {
     std::fs::write(fixture(name), zstd::bulk::compress(bytes, 19).unwrap()).unwrap();
 }
 
-/// Columns of every type in two shapes that together meet every encoding.
+/// Columns of every type in two shapes, which together use every encoding.
 fn table() -> TableSchema {
     let types = rows::all_types();
     schema(&types.iter().chain(&types).cloned().collect::<Vec<_>>())
@@ -66,8 +67,28 @@ fn file_of_v5(table: &TableSchema) -> Vec<u8> {
     disk.bytes(&file_path()).unwrap()
 }
 
-fn bits<F: ArrowPrimitiveType, U: ArrowPrimitiveType>(column: &ArrayRef, bits: fn(F::Native) -> U::Native) -> ArrayRef {
-    Arc::new(column.as_primitive::<F>().unary::<_, U>(bits))
+/// A value as in memory, numbers as integers: Arrow's text of values differs between its versions, and hides bits.
+fn text_of_value(column: &dyn Array, row: usize) -> String {
+    let hex = |bytes: &[u8]| bytes.iter().map(|byte| format!("{byte:02x}")).collect();
+    match column.data_type() {
+        _ if column.is_null(row) => "NULL".to_owned(),
+        DataType::Boolean => column.as_boolean().value(row).to_string(),
+        DataType::Utf8 => column.as_string::<i32>().value(row).escape_default().to_string(),
+        DataType::Binary => hex(column.as_binary::<i32>().value(row)),
+        DataType::FixedSizeBinary(_) => hex(column.as_fixed_size_binary().value(row)),
+        DataType::List(_) => {
+            let items = column.as_list::<i32>().value(row);
+            let texts: Vec<String> = (0..items.len()).map(|item| text_of_value(&items, item)).collect();
+            format!("[{}]", texts.join(", "))
+        }
+        number => {
+            let (data, width) = (column.to_data(), number.primitive_width().unwrap());
+            let bytes = &data.buffers()[0][(data.offset() + row) * width..][..width];
+            let mut wide = [if bytes[width - 1] < 0x80 { 0 } else { 0xff }; 16];
+            wide[..width].copy_from_slice(bytes);
+            i128::from_le_bytes(wide).to_string()
+        }
+    }
 }
 
 /// One line per value.
@@ -75,17 +96,8 @@ fn text_of(contents: &Contents) -> String {
     let mut text = String::new();
     for (number, (batch, commits)) in contents.iter().enumerate() {
         for (field, column) in batch.schema().fields().iter().zip(batch.columns()) {
-            // Floats by their bits, which text would hide.
-            let column = match column.data_type() {
-                DataType::Float32 => bits::<Float32Type, UInt32Type>(column, f32::to_bits),
-                DataType::Float64 => bits::<Float64Type, UInt64Type>(column, f64::to_bits),
-                _ => Arc::clone(column),
-            };
-            let options = FormatOptions::new().with_null("NULL");
-            let shown = ArrayFormatter::try_new(&column, &options).unwrap();
             for row in 0..batch.num_rows() {
-                let value = shown.value(row).to_string().escape_default().to_string();
-                writeln!(text, "{number} {} {row} {value}", field.name()).unwrap();
+                writeln!(text, "{number} {} {row} {}", field.name(), text_of_value(column, row)).unwrap();
             }
         }
         for row in 0..batch.num_rows() {
@@ -95,7 +107,7 @@ fn text_of(contents: &Contents) -> String {
     text
 }
 
-/// What the file knows of pieces, one line per piece and value.
+/// The pieces of the file and their statistics, one line per piece and value.
 fn text_of_pieces(disk: &OneFile, table: &TableSchema) -> String {
     let reader = open(disk);
     let mut text = String::new();
@@ -115,9 +127,7 @@ fn text_of_pieces(disk: &OneFile, table: &TableSchema) -> String {
             ];
             for (name, array) in parts {
                 let Some(array) = array else { continue };
-                let options = FormatOptions::new().with_null("NULL");
-                let shown = ArrayFormatter::try_new(array, &options).unwrap();
-                let values: Vec<String> = (0..array.len()).map(|piece| shown.value(piece).to_string()).collect();
+                let values: Vec<String> = (0..array.len()).map(|piece| text_of_value(array, piece)).collect();
                 writeln!(text, "{number} {name} {} {values:?}", column.name).unwrap();
             }
             let known: Vec<bool> = (0..pieces.len()).map(|piece| known.is_known(piece)).collect();
@@ -127,18 +137,29 @@ fn text_of_pieces(disk: &OneFile, table: &TableSchema) -> String {
     text
 }
 
+/// Shows the first line that differs: the whole text has tens of thousands.
+#[track_caller]
+fn assert_as_released(version: u32, now: &str) {
+    let text = format!("segment-v{version}.txt.zst");
+    if std::env::var_os("MERIDIAN_WRITE_TEXTS").is_some() {
+        store(&text, now.as_bytes());
+    }
+    let released = String::from_utf8(stored(&text)).unwrap();
+    let difference = now.lines().zip(released.lines()).find(|(now, released)| now != released);
+    assert_eq!(difference, None, "version {version} reads differently (left) than when it was released (right)");
+    assert_eq!(now.len(), released.len(), "version {version} reads as more or fewer lines than when it was released");
+}
+
 #[test]
 fn a_file_of_version_1_is_read_as_it_was_written() {
     let contents = read_all(&OneFile::new(stored("segment-v1.seg.zst")), &table().columns).unwrap();
-    let same = text_of(&contents).into_bytes() == stored("segment-v1.txt.zst");
-    assert!(same, "version 1 reads differently than when it was released");
+    assert_as_released(1, &text_of(&contents));
 }
 
 #[test]
 fn a_file_of_version_2_is_read_as_it_was_written() {
     let contents = read_all(&OneFile::new(stored("segment-v2.seg.zst")), &table().columns).unwrap();
-    let same = text_of(&contents).into_bytes() == stored("segment-v2.txt.zst");
-    assert!(same, "version 2 reads differently than when it was released");
+    assert_as_released(2, &text_of(&contents));
 }
 
 #[test]
@@ -160,7 +181,7 @@ fn some_rows_of_a_file_of_each_version_are_what_the_whole_has_there() {
     }
 }
 
-/// Rows, and what is known of their pieces.
+/// The rows, and the statistics of their pieces.
 fn all_of(bytes: Vec<u8>) -> String {
     let table = table();
     let disk = OneFile::new(bytes);
@@ -169,14 +190,12 @@ fn all_of(bytes: Vec<u8>) -> String {
 
 #[test]
 fn a_file_of_version_3_is_read_as_it_was_written() {
-    let same = all_of(stored("segment-v3.seg.zst")).into_bytes() == stored("segment-v3.txt.zst");
-    assert!(same, "version 3 reads differently than when it was released");
+    assert_as_released(3, &all_of(stored("segment-v3.seg.zst")));
 }
 
 #[test]
 fn a_file_of_version_4_is_read_as_it_was_written() {
-    let same = all_of(stored("segment-v4.seg.zst")).into_bytes() == stored("segment-v4.txt.zst");
-    assert!(same, "version 4 reads differently than when it was released");
+    assert_as_released(4, &all_of(stored("segment-v4.seg.zst")));
 }
 
 #[test]
@@ -189,11 +208,11 @@ fn a_file_of_version_5_is_read_as_it_was_written() {
     }
     let now = all_of(stored(file));
     assert!(now.contains("pieces of 3600000000 us") && now.contains("max c4"));
-    assert!(now.into_bytes() == stored(text), "version 5 reads differently than when it was released");
+    assert_as_released(5, &now);
 }
 
 #[test]
 fn the_same_rows_make_the_same_header_as_in_the_fixture() {
-    // Pages may be encoded better some day; what frames them is part of the format.
+    // Pages may be encoded better some day, but the header is part of the format.
     assert_eq!(stored("segment-v5.seg.zst")[..64], file_of_v5(&table())[..64]);
 }

@@ -1,4 +1,4 @@
-//! What all tests of segments share: a file in memory, random columns of every type, whole files written and read.
+//! Shared by all tests of segments: a file in memory, random columns of every type, whole files written and read.
 
 mod corpora;
 mod damage;
@@ -70,7 +70,7 @@ fn spec(schema: &TableSchema, sort: SortKey) -> SegmentSpec {
     }
 }
 
-/// Some of so many rows: up to a dozen ranges.
+/// Some of `rows` rows: up to a dozen ranges.
 fn some_ranges(random: &mut ChaCha8Rng, rows: usize) -> Vec<Range<usize>> {
     let count = random.random_range(0..13) * 2;
     let mut borders: Vec<usize> = (0..count).map(|_| random.random_range(0..=rows)).collect();
@@ -102,7 +102,7 @@ fn limits(rows: usize) -> SegmentLimits {
     SegmentLimits { row_group_rows_max: rows, ..SegmentLimits::default() }
 }
 
-/// All that a file holds: one batch and the commit timestamps for each row group.
+/// Contents of a file: one batch and the commit timestamps for each row group.
 type Contents = Vec<(RecordBatch, Option<Commits>)>;
 
 fn read_all(disk: &OneFile, columns: &[Column]) -> Result<Contents, EngineError> {

@@ -1,7 +1,7 @@
-//! Pages of every encoding with bytes changed, below the checksum that would have caught them: an error or sound values,
-//! never a panic.
+//! Pages of every encoding with changed bytes, without the checksum that would notice them: the result must be an error
+//! or valid values, never a panic.
 //!
-//! `MERIDIAN_WRITE_CORPUS=1` writes them to `fuzz/corpus/decode`, where fuzzing begins.
+//! `MERIDIAN_WRITE_CORPUS=1` writes them to `fuzz/corpus/decode`, as seeds for fuzzing.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -24,7 +24,7 @@ use crate::testing::{corpus, keep_in_corpus};
 const ROWS: usize = 2000;
 const ROUNDS: usize = 1500;
 
-/// Columns that between them take every encoding.
+/// Columns that together use every encoding.
 pub fn columns(random: &mut ChaCha8Rng) -> Vec<(SqlType, ArrayRef)> {
     let mut walk = {
         let (mut state, mut random) = (0i64, random.clone());
@@ -78,7 +78,7 @@ pub fn columns(random: &mut ChaCha8Rng) -> Vec<(SqlType, ArrayRef)> {
     ]
 }
 
-/// What [`decode_arbitrary`] takes, and the encoding of the page in it.
+/// Inputs of [`decode_arbitrary`], each with the encoding of its page.
 fn inputs() -> Vec<(Encoding, Vec<u8>)> {
     let mut random = ChaCha8Rng::seed_from_u64(31);
     let mut encoder = ColumnEncoder::new().unwrap();
@@ -93,7 +93,7 @@ fn inputs() -> Vec<(Encoding, Vec<u8>)> {
     columns(&mut random).into_iter().map(input).collect()
 }
 
-/// The page with its values not compressed as a whole, so that changes reach the decoders behind zstd.
+/// The page with uncompressed values, so that changes reach the decoders behind zstd.
 pub(super) fn unsqueezed(page: &[u8]) -> Vec<u8> {
     let rows = u32::from_le_bytes(page[4..8].try_into().unwrap()) as usize;
     let parts = unframe(page, rows, usize::MAX).unwrap();
@@ -110,7 +110,7 @@ pub(super) fn unsqueezed(page: &[u8]) -> Vec<u8> {
 #[test]
 fn every_encoding_that_is_written_is_among_the_pages() {
     let met: BTreeSet<u8> = inputs().iter().map(|(encoding, _)| encoding.code()).collect();
-    // Those of older versions alone are in their fixtures, those of version 2 in the corpus, too.
+    // Fixtures cover the encodings of older versions; the corpus has those of version 2, too.
     let is_old = |encoding: &Encoding| {
         matches!(encoding, Encoding::Decimal | Encoding::Dictionary | Encoding::Coded | Encoding::Real)
     };
@@ -121,7 +121,7 @@ fn every_encoding_that_is_written_is_among_the_pages() {
 #[test]
 fn a_changed_byte_decodes_or_is_refused() {
     for (_, whole) in inputs() {
-        // Every byte of the headers, then one of each stretch of values.
+        // Every byte of the headers, then one in 13 of the values.
         for at in (0..whole.len()).filter(|at| *at < 250 || at % 13 == 0) {
             for flip in [1, 0x80, 0xff] {
                 let mut bytes = whole.clone();
@@ -139,7 +139,7 @@ fn changed_pages_decode_or_are_refused() {
         for _ in 0..ROUNDS {
             let mut bytes = whole.clone();
             for _ in 0..random.random_range(1..5) {
-                // Headers decide most.
+                // Changes of the headers have the greatest effect.
                 let end = if random.random() { bytes.len().min(120) } else { bytes.len() };
                 let at = random.random_range(0..end);
                 bytes[at] =

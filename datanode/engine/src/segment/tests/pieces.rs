@@ -1,4 +1,4 @@
-//! Pieces cover their row group, and what is known of them is what their rows say.
+//! Pieces cover their row group, and their statistics agree with their rows.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ const SECOND: i64 = 1_000_000;
 const HOUR: i64 = 3600 * SECOND;
 const START: i64 = 1_700_000_000 * SECOND;
 
-/// host, time, int4, int8, float4, float8, text.
+/// Columns: host, time, int4, int8, float4, float8, text.
 fn table() -> TableSchema {
     let types = [
         SqlType::Text,
@@ -85,7 +85,7 @@ fn random_batch(random: &mut ChaCha8Rng, step: i64) -> RecordBatch {
     RecordBatch::try_new(table().arrow(), columns).unwrap()
 }
 
-/// The pieces that the rows have, from their definition.
+/// Compares the pieces with their definition.
 fn check_pieces(pieces: &Pieces, hosts: &StringArray, times: &[i64]) {
     let bucket = |row: usize| times[row].div_euclid(pieces.width_us) * pieces.width_us;
     let mut expected: Vec<(u32, i64)> = Vec::new();
@@ -234,7 +234,7 @@ fn a_long_series_is_cut_where_a_bucket_begins() {
     let first = reader.row_groups().next().unwrap().rows as i64;
     let border = START + first * 10 * SECOND;
     assert!((5400..7200).contains(&first) && border % (6 * HOUR) == 0, "{first} rows");
-    // A border of a day wins over one of an hour that comes later.
+    // A border of a day has priority over a later border of an hour.
     let reader = open(&file(&table, sort(), &batch, 800));
     let first = reader.row_groups().next().unwrap().rows as i64;
     assert_eq!((START + first * 10 * SECOND) % day, 0, "{first} rows");

@@ -16,7 +16,7 @@ use super::rows;
 use super::{OneFile, file_of, limits, open, schema};
 use crate::scan::{Bound, Value};
 
-/// The value of a row as bounds speak it; `None` for NULL and for types without bounds.
+/// The value of a row in the form of a bound; `None` for NULL and for types without bounds.
 fn value(array: &dyn Array, sql_type: &SqlType, row: usize) -> Option<Value> {
     if array.is_null(row) {
         return None;

@@ -1,4 +1,4 @@
-//! Reading some rows gives what reading all and leaving out the others does: for every encoding, type and cache.
+//! Reading some rows gives the same as reading all rows and dropping the others: for every encoding, type and cache.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What was written is read, bit for bit.
+//! Rows that were written are read back bit for bit.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -63,7 +63,7 @@ fn encodings_of(sql_type: &SqlType) -> Vec<Encoding> {
         }
         SqlType::Uuid | SqlType::Interval => vec![Null, Plain, Constant, Terms],
         SqlType::Array(_) => vec![Null, List],
-        // Within a day, they are never as wide as they are stored plain.
+        // Times of a day always take fewer bits than their plain form.
         SqlType::Time => vec![Null, Constant, Packed, Binned, Runs],
         _ => vec![Null, Plain, Constant, Packed, Binned, Runs],
     }
@@ -76,7 +76,7 @@ fn every_type_comes_back_in_every_shape_with_and_without_nulls() {
         let mut met = BTreeSet::new();
         for shape in ALL_SHAPES {
             for null_percent in [0, 5, 100] {
-                // Runs pay where there are many.
+                // Runs pay only with many rows.
                 let most = if shape == Shape::ShortRuns { 20_000 } else { 2500 };
                 for row_count in [1, 7, 1024, most] {
                     let array = rows::column(&mut random, &sql_type, shape, null_percent, row_count);
@@ -194,7 +194,7 @@ fn columns_are_found_by_their_id_and_later_ones_read_as_null() {
     assert_same(first.column(1), &batch.column(0).slice(0, 64), || "column 1".to_owned());
     assert_eq!((first.column(2).null_count(), first.column(2).data_type()), (64, &columns[2].sql_type.arrow()));
 
-    // Nothing but the number of rows.
+    // Without columns there is only the number of rows.
     let (none, _) = read_all(&disk, &[]).unwrap().remove(1);
     assert_eq!((none.num_rows(), none.num_columns()), (36, 0));
 

@@ -12,7 +12,7 @@ use arrow::datatypes::{
     Time64MicrosecondType, TimestampMicrosecondType,
 };
 use meridian_proto::schema::TableSchema;
-use meridian_proto::types::SqlType;
+use meridian_proto::types::{NUMERIC_UNLIMITED, SqlType};
 use rand::Rng;
 use rand::seq::IndexedRandom;
 use rand_chacha::ChaCha8Rng;
@@ -26,7 +26,7 @@ pub fn all_types() -> Vec<SqlType> {
         SqlType::Int8,
         SqlType::Float4,
         SqlType::Float8,
-        SqlType::Numeric(None),
+        SqlType::Numeric(Some(NUMERIC_UNLIMITED)),
         SqlType::Numeric(Some((12, 2))),
         SqlType::Text,
         SqlType::Varchar(Some(10)),
@@ -45,7 +45,7 @@ pub fn all_types() -> Vec<SqlType> {
     types
 }
 
-/// How a column's values follow one another.
+/// Pattern of a column's values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shape {
     /// All the same.
@@ -60,13 +60,13 @@ pub enum Shape {
     ShortRuns,
     /// Equal steps.
     Steps,
-    /// Numbers of some bits, none more likely than another; floats walk with all their places.
+    /// Numbers of some bits, all equally likely; floats walk with all their digits.
     Noise,
-    /// Anything, extremes among it.
+    /// Anything, including extremes.
     Random,
 }
 
-/// Those that fixtures are made of.
+/// The shapes that fixtures are made of.
 pub const SHAPES: [Shape; 5] = [Shape::Constant, Shape::Runs, Shape::Few, Shape::Walk, Shape::Random];
 pub const ALL_SHAPES: [Shape; 8] = [
     Shape::Constant,
@@ -90,7 +90,7 @@ pub fn batch(random: &mut ChaCha8Rng, schema: &TableSchema, rows: usize) -> Reco
     RecordBatch::try_new(schema.arrow(), columns).unwrap()
 }
 
-/// A column of which that many in a hundred rows are NULL.
+/// A column in which `null_percent` of a hundred rows are NULL.
 pub fn column(random: &mut ChaCha8Rng, sql_type: &SqlType, shape: Shape, null_percent: u32, rows: usize) -> ArrayRef {
     let nulls = (null_percent > 0)
         .then(|| (0..rows).map(|_| !random.random_ratio(null_percent, 100)).collect::<Vec<_>>())
@@ -130,7 +130,7 @@ fn lists(
     Arc::new(ListArray::new(field, OffsetBuffer::from_lengths(lengths), elements, nulls))
 }
 
-/// The numbers that values are made of.
+/// The numbers from which values are made.
 fn numbers(random: &mut ChaCha8Rng, shape: Shape, rows: usize) -> Vec<i64> {
     let few: [i64; 5] = std::array::from_fn(|_| extreme_or(random, 1000));
     let mut last = random.random_range(-1000..1000);
@@ -216,7 +216,7 @@ fn primitive<T: ArrowPrimitiveType>(sql_type: &SqlType, values: Vec<T::Native>, 
     Arc::new(PrimitiveArray::<T>::new(values.into(), nulls).with_data_type(sql_type.arrow()))
 }
 
-/// Decimals of some places for small numbers, `None` where a strange value is due.
+/// Small numbers become decimals of two places; `None` asks for a strange value.
 fn float(number: i64) -> Option<f64> {
     match number {
         -1_000_000..=1_000_000 => Some(number as f64 / 100.0),

@@ -1,4 +1,4 @@
-//! Rows of a chunk that are in memory, sorted when their turn comes.
+//! Rows of a chunk that are in memory, sorted when the first of them is needed.
 
 use arrow::array::RecordBatch;
 use meridian_proto::Refusal;
@@ -12,9 +12,9 @@ use crate::scan::BATCH_ROWS_MAX;
 
 pub(super) struct Fresh {
     batches: Vec<RecordBatch>,
-    /// Number of the batch and row within it; `None` before the first look.
+    /// Number of the batch and row within it, in order; `None` before the rows are sorted.
     order: Option<Vec<(u32, u32)>>,
-    /// Rows that were handed out.
+    /// Number of rows that were returned.
     at: usize,
     last: Key,
 }

@@ -1,5 +1,5 @@
-//! A row group that is not sorted by what is asked for: read again and again, each time for the rows that come next, as
-//! many as there is memory for. Slow where it is large, but it holds no more than any other source.
+//! A row group that is not sorted by the scan's order. Each portion of its rows, as large as memory allows, takes
+//! another read of the row group. This is slow for a large row group, but takes no more memory than any other source.
 
 use std::rc::Rc;
 
@@ -18,7 +18,7 @@ use crate::order::sorted_rows;
 pub(super) struct Loose<D: Disk> {
     part: Rc<Part<D>>,
     piece: Piece<D>,
-    /// Rows that were handed out.
+    /// Number of rows that were returned.
     rows: usize,
     last: Key,
     is_at_end: bool,
@@ -46,7 +46,7 @@ impl<D: Disk> Loose<D> {
         }
         let batch = RecordBatch::try_new(reading.projected.clone(), found.columns).map_err(flaw)?;
         let keys = &reading.sorted_by.keys;
-        // The same rows in the same order each time.
+        // Each read gives the same rows in the same order, so that `self.rows` stays a valid position.
         let order = sorted_rows(&[keys.of(&batch).await.map_err(flaw)?], &[batch.num_rows()]).await;
         let rows = UInt32Array::from_iter_values(order[self.rows..end].iter().map(|(_, row)| *row));
         let batch = take_record_batch(&batch, &rows).map_err(flaw)?;

@@ -1,4 +1,4 @@
-//! A chunk's part in a sorted scan: what of it is seen, as it was when the scan began.
+//! A chunk's part in a sorted scan: its visible contents as of the beginning of the scan.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -12,6 +12,7 @@ use meridian_proto::{ClusterId, Refusal};
 
 use super::super::Inner;
 use super::super::chunk::{Chunk, LiveSegment};
+use super::super::hidden::ChunkDeletions;
 use super::super::piece::Piece;
 use super::super::stream::rows as flaw;
 use super::stretch::Key;
@@ -27,13 +28,14 @@ pub(in crate::shard) struct Part<D: Disk> {
     pub cluster: ClusterId,
     pub view: View,
     pub schema: Arc<TableSchema>,
-    /// What is read, in the order wanted.
+    /// Columns to read, in the order in which they are returned.
     pub columns: Vec<Column>,
     positions: Vec<usize>,
     pub bounds: Vec<Bound>,
     any_of: Vec<Vec<Bound>>,
     segments: Vec<Rc<LiveSegment<D::File>>>,
-    /// Rows in memory, all columns of the table, before any bound.
+    pub deletions: ChunkDeletions,
+    /// Visible rows in memory, with all columns of the table, before any bound is applied.
     memory: Vec<RecordBatch>,
     rows_in_memory: u64,
 }
@@ -48,10 +50,13 @@ impl<D: Disk> Part<D> {
         let columns = columns.ok_or_else(|| Refusal::Protocol("a scan of a column that is not there".to_owned()))?;
         let all: Vec<usize> = (0..schema.columns.len()).collect();
         let mut memory = Vec::new();
+        let deleted = state.seen_deletions(&view);
         if let Some(frozen) = &state.frozen {
-            memory.extend(frozen.contents.visible(&view, &all, |of| frozen.outcome(of)).map_err(flaw)?);
+            memory.extend(frozen.contents.visible(&view, &all, &deleted, |of| frozen.outcome(of)).map_err(flaw)?);
         }
-        memory.extend(state.memtable.contents().visible(&view, &all, |_| Outcome::Undecided).map_err(flaw)?);
+        let contents = state.memtable.contents();
+        memory.extend(contents.visible(&view, &all, &deleted, |_| Outcome::Undecided).map_err(flaw)?);
+        let deletions = state.chunk_deletions();
         let rows_in_memory = state.memtable.rows() + state.frozen.as_ref().map_or(0, |frozen| frozen.rows());
         let segments = state.segments.clone();
         drop(state);
@@ -65,23 +70,24 @@ impl<D: Disk> Part<D> {
             bounds: scan.bounds.clone(),
             any_of: scan.any_of.clone(),
             segments,
+            deletions,
             memory,
             rows_in_memory,
         })
     }
 
-    /// Segments of which something may be seen, and the number of the others.
+    /// Segments that may have visible rows, and the number of the others.
     pub fn segments(&self) -> (Vec<Rc<LiveSegment<D::File>>>, u64) {
         let seen: Vec<_> = self.segments.iter().filter(|segment| segment.may_be_seen(&self.view)).cloned().collect();
         let unseen = self.segments.len() - seen.len();
         (seen, unseen as u64)
     }
 
-    /// Rows looked at, and those within the bounds, projected.
+    /// Number of rows in memory, and those within the bounds, projected.
     pub fn memory(&self) -> Result<(u64, Vec<RecordBatch>), EngineError> {
         let within = |batch: &RecordBatch| {
             let mut rows = BooleanBuffer::new_set(batch.num_rows());
-            // One without an end is met by NULL, too.
+            // NULL meets a bound that has neither end.
             for bound in self.bounds.iter().filter(|bound| bound.min.is_some() || bound.max.is_some()) {
                 if let Some(column) = self.schema.columns.get(bound.column) {
                     rows = &rows & &within(batch.column(bound.column), &column.sql_type, bound).rows;
@@ -95,7 +101,7 @@ impl<D: Disk> Part<D> {
         Ok((self.rows_in_memory, batches))
     }
 
-    /// What no key of the segment is below, as far as that is known before it is opened.
+    /// Lower bound of the segment's sort keys, from the manifest alone.
     pub fn least_key(&self, segment: &LiveSegment<D::File>, wanted: &SortedBy) -> Result<Key, EngineError> {
         let Some(by) = wanted.columns.first() else { return Ok(Key::default()) };
         let column = self.schema.columns.get(by.column);
@@ -103,7 +109,7 @@ impl<D: Disk> Part<D> {
             return Ok(Key::default());
         };
         let end = segment.stored.time.map(|(min, max)| if by.descending { max } else { min });
-        // One that has no time would stand elsewhere.
+        // A NULL might sort below this key.
         let Some(end) = end.filter(|_| column.not_null).and_then(|end| time_of(end, &column.sql_type.arrow())) else {
             return Ok(Key::default());
         };
@@ -118,7 +124,7 @@ impl<D: Disk> Part<D> {
         piece.scan(&self.schema, &self.bounds, &self.view, cache)
     }
 
-    /// Whether the times of a series descend in the segment; `None` when they are not sorted.
+    /// Whether times descend within a series of the segment; `None` when they are not sorted.
     pub fn times_descend(&self, piece: &Piece<D>) -> Option<bool> {
         let order = piece.segment.stored.order.order();
         let first = order.order_by.first()?;
@@ -129,7 +135,7 @@ impl<D: Disk> Part<D> {
 fn time_of(time: i64, data_type: &DataType) -> Option<ArrayRef> {
     let array: ArrayRef = match data_type {
         DataType::Int64 | DataType::Timestamp(..) => Arc::new(Int64Array::from(vec![time])),
-        // Narrower numbers pass through their own width.
+        // Narrower types are cast from a narrower integer.
         _ => cast(&Int64Array::from(vec![time]), &DataType::Int32).ok()?,
     };
     cast(&array, data_type).ok()

@@ -1,4 +1,4 @@
-//! A row group whose rows lie in strips of the order: read strip by strip, a part at a time of those that are long.
+//! A row group whose rows form sorted strips, read strip by strip, and a long strip in several parts.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -21,7 +21,7 @@ pub(super) struct SeriesRows<D: Disk> {
     part: Rc<Part<D>>,
     piece: Piece<D>,
     strips: Strips,
-    /// The last key that was read of the strip that was begun.
+    /// Last key read from a strip that is read in part.
     last: Option<Key>,
 }
 
@@ -84,7 +84,7 @@ impl<D: Disk> SeriesRows<D> {
         Stretch::of(batch, &strips, &wanted.keys).map_err(flaw)
     }
 
-    /// Where the strips are among rows that were read, in the order of the file.
+    /// Ranges of the strips among the rows that were read, in the order of the file.
     fn strips_in(&self, batch: &RecordBatch, load: &Load, wanted: &SortedBy) -> Result<Vec<Range<usize>>, EngineError> {
         if batch.num_rows() == load.rows.count() {
             let mut end = 0;
@@ -104,7 +104,7 @@ impl<D: Disk> SeriesRows<D> {
         Ok(partition(&series).map_err(flaw)?.ranges())
     }
 
-    /// Verified, not believed: rows that are not sorted would come out where they do not belong.
+    /// Checked, not trusted: unsorted rows would be returned in the wrong places.
     fn check(
         &self,
         batch: &RecordBatch,

@@ -1,4 +1,4 @@
-//! Rows that were read and are sorted, and how stretches of them become batches.
+//! Stretches of sorted rows that were read, and how they become batches.
 
 use std::ops::Range;
 use std::rc::Rc;
@@ -10,26 +10,26 @@ use arrow::error::ArrowError;
 
 use crate::order::{KeyRows, Keys};
 
-/// Stretches of at least so many rows are passed on as slices. Others are copied together, since a plan works batch by
-/// batch: an aggregate over 4000 short series took three times as long for slices of 1000 rows.
+/// Average length from which on stretches are passed on as slices. Shorter ones are copied together, since a plan works
+/// batch by batch: an aggregate over 4000 short series took three times as long for slices of 1000 rows.
 const SLICE_ROWS: usize = 4096;
-/// Stretches of so many rows are copied faster as such than row by row.
+/// Average length from which on it is faster to copy stretches as a whole than row by row.
 const RUN_ROWS: usize = 8;
 
-/// What a row is sorted by, as bytes; shorter where only its beginning is known.
+/// A row's sort key as bytes, or only its beginning where the rest is unknown.
 pub(super) type Key = Box<[u8]>;
 
 /// Sorted rows of one source.
 pub(super) struct Stretch {
     batch: Rc<RecordBatch>,
-    /// Those that were not taken yet.
+    /// Rows that were not taken yet.
     rows: Range<usize>,
     first: Key,
     last: Key,
-    /// Of all rows of the stretch from `keys_from` on, once somebody had to look between them.
+    /// Keys of the rows from `keys_from` on, once a position among them had to be found.
     keys: Option<KeyRows>,
     keys_from: usize,
-    /// Memory, about.
+    /// Estimated memory of the rows.
     pub bytes: usize,
 }
 
@@ -40,7 +40,7 @@ pub(super) struct Taken {
 }
 
 impl Stretch {
-    /// One stretch for each of the ranges, which are not empty.
+    /// One stretch for each of the ranges, none of which may be empty.
     pub fn of(batch: RecordBatch, ranges: &[Range<usize>], keys: &Keys) -> Result<Vec<Self>, ArrowError> {
         let borders = ranges.iter().flat_map(|rows| [rows.start as u32, rows.end as u32 - 1]);
         let borders = keys.of_rows(&batch, &UInt32Array::from_iter_values(borders))?;
@@ -66,7 +66,7 @@ impl Stretch {
         &self.last
     }
 
-    /// Of the rows that were not taken yet.
+    /// Least key of the rows that were not taken yet.
     pub fn least_key(&self) -> Key {
         match &self.keys {
             Some(keys) => keys.bytes(self.rows.start - self.keys_from).into(),
@@ -74,7 +74,7 @@ impl Stretch {
         }
     }
 
-    /// Takes the rows that do not come after `other`: at least one, which is known not to.
+    /// Takes the rows that do not come after `other`. The first row is known not to, so at least one is taken.
     pub async fn take_upto(&mut self, other: Option<&Key>, keys: &Keys) -> Result<Taken, ArrowError> {
         let end = match other {
             Some(other) if self.last > *other => self.end_upto(other, keys).await?,
@@ -108,7 +108,8 @@ impl Stretch {
     }
 }
 
-/// The rows as batches: slices where stretches are long, else one copy of them all. All have the schema already.
+/// The rows as batches: slices if stretches are long, otherwise one copy of all rows. All batches have this schema
+/// already.
 pub(super) fn gathered(schema: &SchemaRef, taken: &[Taken]) -> Result<Vec<RecordBatch>, ArrowError> {
     let count: usize = taken.iter().map(|taken| taken.rows.len()).sum();
     if count >= taken.len() * RUN_ROWS {

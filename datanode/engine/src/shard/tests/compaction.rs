@@ -1,4 +1,4 @@
-//! Compaction: what it puts together, what it leaves alone, and what happens beside it.
+//! Compaction: what it merges, what it leaves alone, and what happens beside it.
 
 use super::super::compact::overlap;
 use super::*;
@@ -6,7 +6,7 @@ use crate::disk::GlommioDisk;
 use crate::pace::executor::{self, simulate};
 use crate::testing::run;
 
-/// Compacts by hand only, with limits that few rows reach.
+/// Limits that few rows reach, so that the shard does not compact by itself.
 fn by_hand(directory: &Path) -> ShardOptions {
     let compaction = CompactionLimits { overlap_max: 100, small_count: 100, ..CompactionLimits::default() };
     ShardOptions { compaction, ..options(directory) }
@@ -17,7 +17,7 @@ fn eager(directory: &Path) -> ShardOptions {
     ShardOptions { compaction, ..options(directory) }
 }
 
-/// Flushes so many segments of a thousand rows each over the same times; values from 0 on.
+/// Flushes `segments` segments of a thousand rows each over the same times; values begin at 0.
 async fn fill<D: Disk>(shard: &Shard<D>, segments: u64) -> i64 {
     for n in 0..segments as i64 {
         let values = (0..1000).map(|row| row * segments as i64 + n);
@@ -109,7 +109,7 @@ fn older_snapshots_see_what_they_saw_before() {
         for (snapshot, expected) in &seen {
             assert_eq!(scanned(&shard, scan_at(*snapshot)).await.unwrap().0, *expected, "at {snapshot}");
         }
-        // R24: what no snapshot needs is not told apart any more, and not answered either.
+        // R24: versions that no snapshot needs are merged, and snapshots that would need them are refused.
         shard.raise_history_horizon(Ts(500));
         shard.compress(CHUNK, EPOCH, CompressionOrder::default()).await.unwrap();
         assert!(matches!(shard.begin_read(CHUNK, EPOCH, Ts(499)).await, Err(Refusal::Snapshot { .. })));
@@ -138,7 +138,7 @@ fn undecided_rows_stay_apart_until_a_manifest_knows_their_outcome() {
         let expected: Vec<i64> = (0..count).chain(50_000..50_100).collect();
         shard.compact().await.unwrap();
         assert_eq!(values_at(&shard, 999).await, expected);
-        // The decision is in the log alone.
+        // Only the log has the decision.
         drop(shard);
         let shard = reopened(&disk, eager(&simulated())).await;
         assert_eq!(values_at(&shard, 999).await, expected);
@@ -154,7 +154,7 @@ fn rows_of_equal_time_stay_in_order_of_arrival() {
     run(async {
         let disk = SimulatedDisk::new(6);
         let (shard, _) = open(&disk, by_hand(&simulated())).await.unwrap();
-        // One series and one time for all: only arrival tells them apart.
+        // All rows have one series and one time: only arrival tells them apart.
         for n in 0..10_u64 {
             let values: Vec<i64> = (0..50).map(|row| n as i64 * 50 + row).collect();
             let same = vec![0_i64; 50];
@@ -245,7 +245,7 @@ fn appends_reads_flushes_and_removal_go_on_beside_a_rewrite() {
         let sizes = shard.chunk_sizes(CHUNK).unwrap();
         assert!(sizes.has_uncompressed_rows && sizes.rows == count as u64, "{sizes:?}");
 
-        // A chunk that goes takes no notice of who rewrites it.
+        // The removal of a chunk cancels a running rewrite of it.
         let compressor = shard.clone();
         let compressing = glommio::spawn_local(async move {
             compressor.compress(CHUNK, EPOCH, CompressionOrder { segment_by: vec![0], order_by: vec![] }).await
@@ -266,7 +266,7 @@ fn flushes_wait_for_compaction_so_that_overlap_stays_bounded() {
         let small = ShardOptions { memtable_bytes_max: 64 << 10, ..options(&simulated()) };
         let (shard, _) = open(&SimulatedDisk::new(5), small).await.unwrap();
         let chunk = shard.inner().chunk(CHUNK).unwrap();
-        // Held, nothing is put together; flushes go on all the same, though slowly.
+        // While this lock is held, nothing is compacted. Flushes continue, though slowly.
         let turn = shard.inner().rewrite_turn.lock().await;
         let mut sequence = 0;
         let mut most = async |shard: &Shard<SimulatedDisk>, writes: u64| {
@@ -283,7 +283,7 @@ fn flushes_wait_for_compaction_so_that_overlap_stays_bounded() {
         assert!(executor::now() - started > Duration::from_secs(4), "some flushes waited");
         drop(turn);
         shard.compact().await.unwrap();
-        // The one that is made while nine are put together is the tenth.
+        // The tenth segment is flushed while the other nine are merged.
         assert!(most(&shard, 600).await <= 10);
     });
 }
@@ -305,7 +305,7 @@ fn a_write_does_not_wait_for_the_compaction_of_one_chunk_after_another() {
         };
         fill(CHUNK, 10).await;
         fill(OTHER, 10).await;
-        // Some rows of each wait in memory, and one write needs all of it.
+        // Some rows of each chunk are in memory, and one write needs all of the memory.
         for chunk in [CHUNK, OTHER] {
             shard.write(Write { chunk, ..write(10_000 + chunk.0, 0..200) }).await.unwrap();
         }

@@ -1,5 +1,5 @@
-//! What fuzzing begins with, from a shard that has done a bit of everything: its log, manifests, footers and rows, and
-//! small programs for columns.
+//! Seeds for fuzzing, from a shard that has done a bit of everything: its log, manifests, footers and rows, and small
+//! programs for columns.
 
 use arrow::array::{BooleanArray, Float64Array, ListArray};
 use arrow::datatypes::Int32Type;
@@ -49,9 +49,9 @@ fn seeds(disk: &SimulatedDisk) -> Seeds {
     let manifest = disk.bytes(&file(disk, "7/MANIFEST")).unwrap();
     let length = u64::from_le_bytes(manifest[48..56].try_into().unwrap()) as usize;
     seeds.push(("manifest", "file".to_owned(), [&[0], manifest.as_slice()].concat()));
-    seeds.push(("manifest", "payload-v2".to_owned(), [&[2], &manifest[64..64 + length]].concat()));
-    let old = std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/manifest-v1")).unwrap();
-    seeds.push(("manifest", "payload-v1".to_owned(), [&[1], &old[64..]].concat()));
+    seeds.push(("manifest", "payload-v3".to_owned(), [&[3], &manifest[64..64 + length]].concat()));
+    let old = std::fs::read(Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/manifest-v2")).unwrap();
+    seeds.push(("manifest", "payload-v2".to_owned(), [&[2], &old[64..]].concat()));
 
     let segment = disk.bytes(&file(disk, ".seg")).unwrap();
     let trailer = &segment[segment.len() - 32..];
@@ -74,7 +74,7 @@ fn rows_batch() -> RecordBatch {
     RecordBatch::try_new(rows_schema(), columns).unwrap()
 }
 
-/// Programs of `arbitrary::values`: as they stand, small, repeated, NULL, a ramp, noise, a walk, again.
+/// Programs of `arbitrary::values`: literal, small, repeated, NULL, a ramp, noise, a walk, earlier numbers.
 fn programs() -> Seeds {
     let steps: [&[u8]; 8] = [
         &[0x08, 1, 2, 3, 4, 5, 6, 7, 0xff, 0, 0, 0, 0, 0, 0, 0xf0, 0x7f],

@@ -5,7 +5,7 @@ use crate::disk::DiskError;
 use crate::pace::executor::{self, simulate};
 use crate::testing::run;
 
-/// Writes as soon as the shard takes rows again; the seconds of waiting.
+/// Writes as soon as the shard accepts rows again; returns the seconds of waiting.
 async fn write_when_possible(shard: &Shard<SimulatedDisk>, write: Write) -> u64 {
     let start = executor::now();
     loop {

@@ -42,7 +42,7 @@ fn appends_and_reads_go_on_while_a_flush_runs() {
         while shard.status().segments == 0 {
             shard.write(write(2 + during, count..count + 10)).await.unwrap();
             count += 10;
-            // Each read pushes the next commit above it.
+            // Each read forces the next commit above it.
             assert_eq!(values_at(&shard, 1000 + during).await.len(), count as usize);
             during += 1;
         }
@@ -97,7 +97,7 @@ fn a_large_stage_spills_into_runs_and_is_decided_later() {
                 assert_eq!(decision, if commit { Decision::Committed(Ts(51)) } else { Decision::Aborted });
                 assert_eq!(values_at(&shard, 50).await, NOTHING);
                 assert_eq!(values_at(&shard, 51).await, expected);
-                // The decision goes into the manifest; then the log is not needed for it.
+                // The manifest gets the decision, so that the log is no longer needed for it.
                 shard.flush().await.unwrap();
                 shard.flush().await.unwrap();
                 if !commit {
@@ -114,7 +114,7 @@ fn a_decision_during_a_flush_counts_for_what_is_being_flushed() {
     run(async {
         for commit in [true, false] {
             let mut met = false;
-            // On a quick disk the flush may be over before the decision is durable; then it is tried again.
+            // On a fast disk the flush may end before the decision is durable. The test is then repeated.
             for _ in 0..20 {
                 met |= decided_while_flushing(commit).await;
                 if met {

@@ -17,7 +17,7 @@ use crate::scan::{Bound, Buckets, Ends, Grid, Measure, Series, SortColumn, Top, 
 use crate::statistics::{Answered, Fact};
 use crate::testing::run;
 
-/// time, host, rack, value, id: unique.
+/// Columns: time, host, rack, value and a unique id.
 pub(super) type Row = (i64, Option<String>, Option<i64>, Option<i64>, i64);
 
 pub(super) const TIME: usize = 0;
@@ -46,7 +46,7 @@ pub(super) fn series_spec() -> ChunkSpec {
     ChunkSpec { schema: series_schema(), sort, ..spec(CHUNK, EPOCH, 10) }
 }
 
-/// Half of the value, so that sums are exact; now and then one that statistics do not take in.
+/// Half of the value, so that sums are exact; now and then a value that statistics do not cover.
 fn load_of(row: &Row) -> Option<f64> {
     let load = row.3? as f64 / 2.0;
     Some(match row.4 % 900 {
@@ -57,7 +57,8 @@ fn load_of(row: &Row) -> Option<f64> {
     })
 }
 
-/// Of the value and the number; now and then one so great that the sum of a piece has too many digits for a bigint.
+/// Price made of the value and the id; now and then one so great that the sum of a piece has too many digits for a
+/// bigint.
 fn price_of(row: &Row) -> Option<i128> {
     let price = i128::from(row.3?) * 1000 + i128::from(row.4 % 1000);
     Some(if row.4 % 700 == 0 { price + 10i128.pow(25) } else { price })
@@ -93,7 +94,7 @@ pub(super) fn decode(batch: &RecordBatch) -> Vec<Row> {
     (0..batch.num_rows()).map(row).collect()
 }
 
-/// How much there is of everything.
+/// Size of a random chunk.
 #[derive(Clone, Copy)]
 struct Scale {
     rows_max: usize,
@@ -106,7 +107,7 @@ const SMALL: Scale = Scale { rows_max: 40, hosts: 4, racks: 2, times: 40 };
 /// Enough rows of a series for pieces: three hours with a row every seven seconds or so.
 const LARGE: Scale = Scale { rows_max: 3000, hosts: 2, racks: 1, times: 3 * 3_600_000_000 };
 
-/// What one step of a chunk's life does.
+/// One step of a chunk's life.
 #[derive(Clone, Debug)]
 enum Step {
     Write(Vec<Row>),
@@ -115,7 +116,7 @@ enum Step {
     Compress(CompressionOrder),
 }
 
-/// One look at the chunk.
+/// One read of the chunk.
 #[derive(Clone, Debug)]
 pub(super) struct Look {
     pub(super) snapshot: u64,
@@ -123,10 +124,10 @@ pub(super) struct Look {
     series: Series,
     grid: Option<Grid>,
     top: Option<Top>,
-    /// Only rows of this rack, told by a predicate.
+    /// Only rows of this rack, selected by a predicate.
     pub(super) rack: Option<i64>,
     pub(super) order: Vec<SortColumn>,
-    /// Memory for groups.
+    /// Most memory for groups.
     group_bytes_max: usize,
 }
 
@@ -168,7 +169,8 @@ fn random_bound(random: &mut ChaCha8Rng, scale: Scale) -> Bound {
     }
 }
 
-/// Of a few rows each; where there are pieces, as wide as they are, narrower or wider, also beside their borders.
+/// Buckets of a few rows each. Where there are pieces, buckets are as wide as pieces, narrower or wider, and may begin
+/// beside their borders.
 fn random_grid(random: &mut ChaCha8Rng, scale: Scale) -> Grid {
     if scale.times == SMALL.times {
         return Grid { width: random.random_range(1..20), origin: random.random_range(-9..9) };
@@ -194,7 +196,7 @@ fn random_look(random: &mut ChaCha8Rng, scale: Scale) -> Look {
     }
 }
 
-/// Grants so many bytes in all.
+/// Grants up to `bytes_max` bytes in total.
 fn memory(bytes_max: usize) -> GroupMemory {
     Box::new(move |bytes| bytes <= bytes_max)
 }
@@ -228,7 +230,7 @@ fn key_of(row: &Row, key: &[usize]) -> Vec<Option<String>> {
     key.iter().map(part).collect()
 }
 
-/// The rows that decide: of each key all with the least and the greatest time; or only the keys.
+/// The rows that decide: for each key all rows with the least and the greatest time, or only the keys.
 fn ends_of(rows: &BTreeSet<Row>, series: &Series) -> BTreeMap<Vec<Option<String>>, BTreeSet<Row>> {
     let mut by_key: BTreeMap<_, BTreeSet<Row>> = BTreeMap::new();
     for row in rows {
@@ -257,7 +259,7 @@ async fn read(
     (rows, stream.take_facts())
 }
 
-/// As a set: no row may be there twice.
+/// The rows as a set; no row may occur twice.
 pub(super) fn once(rows: Vec<Row>) -> BTreeSet<Row> {
     let count = rows.len();
     let set: BTreeSet<Row> = rows.into_iter().collect();
@@ -265,7 +267,7 @@ pub(super) fn once(rows: Vec<Row>) -> BTreeSet<Row> {
     set
 }
 
-/// Holds where a bigint column has that value.
+/// True where a bigint column has this value.
 pub(super) fn of_column(column: usize, wanted: i64) -> SeriesPredicate {
     let test = move |columns: &[ArrayRef]| {
         let values = columns[0].as_primitive::<Int64Type>();
@@ -278,7 +280,7 @@ async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
     shard.begin_read(CHUNK, EPOCH, Ts(look.snapshot)).await.unwrap();
     let all = once(read(shard, look, &[], Want::default()).await.0);
     let expected: BTreeSet<Row> = all.iter().filter(|row| is_within(row, &look.bounds)).cloned().collect();
-    // What the filter above a leaf makes of its rows.
+    // Does the work of the filter above a leaf.
     let filtered = |rows: Vec<Row>| -> BTreeSet<Row> {
         let rows = once(rows);
         assert!(rows.is_subset(&all), "a row came from nowhere");
@@ -287,7 +289,7 @@ async fn check_look(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look) {
     let rows = filtered(read(shard, look, &look.bounds, Want::default()).await.0);
     assert_eq!(rows, expected, "seed {seed}: {look:?}");
     if let Some(rack) = look.rack {
-        // One that is asked of each series, and one that no directory can be asked.
+        // The series directory can answer the first predicate, but not the second one.
         let predicates = Rc::new(vec![of_column(RACK, rack), of_column(VALUE, -1)]);
         let rows = filtered(read(shard, look, &look.bounds, Want::Rows(predicates)).await.0);
         let of_rack = |rows: &BTreeSet<Row>| -> BTreeSet<Row> {
@@ -432,7 +434,7 @@ async fn check_buckets(
             starts.reverse();
         }
         starts.truncate(top.count);
-        // Of the others some may have come, not all of their rows.
+        // Of further buckets only some rows may have been read.
         found.retain(|(_, start), _| starts.contains(start));
         wanted.retain(|(_, start), _| starts.contains(start));
     }
@@ -530,7 +532,7 @@ fn check_facts(rest: &BTreeSet<Row>, facts: &[Answered], expected: &BTreeSet<Row
     assert_eq!(min, expected.iter().filter_map(price_of).min(), "{look:?}");
 }
 
-/// Lives through the steps, looking once after each.
+/// Runs the steps, with one read after each.
 async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<Look>) {
     let disk = SimulatedDisk::new(seed);
     let (shard, _) = Shard::open_on(disk, options(&simulated())).await.unwrap();
@@ -620,7 +622,7 @@ fn facts_of_whole_segments_cost_no_reading() {
         };
         let max = || Answered::Value(Some(Value::Int(398)));
         assert_eq!(ask(vec![]).await, (0, vec![Answered::Count(800), max()], false));
-        // One segment lies within the bound, of the other one some rows.
+        // One segment lies within the bound, and so do some rows of the other one.
         let bound = Bound { column: TIME, min: Some(Value::Int(90)), max: None };
         assert_eq!(ask(vec![bound]).await, (40, vec![Answered::Count(400), max()], true));
     });

@@ -1,4 +1,4 @@
-//! Budgets: writes, scans and open files stay within them; who waits too long is told.
+//! Budgets: writes, scans and open files stay within them, and callers that wait too long are refused.
 
 use super::*;
 use crate::pace::executor::{self, Queue, simulate};
@@ -89,7 +89,7 @@ fn a_write_that_needs_more_than_is_free_has_the_rest_flushed() {
             sequence += 1;
             shard.write(write(sequence, 0..200)).await.unwrap();
         }
-        // Less than a half is taken, which alone is no reason to flush.
+        // Less than half of the memory is used, which alone is no reason to flush.
         assert_eq!(shard.status().segments, 0);
         let large = write(sequence + 1, 0..3000);
         shard.write(large).await.unwrap();
@@ -136,7 +136,7 @@ fn the_next_row_group_is_read_ahead_and_no_page_twice() {
         }
         let (read, status) = (stream.statistics(), shard.status());
         assert!(rows == 200_000 && read.row_groups_scanned > 2, "{read:?}");
-        // One column of all but the first one.
+        // One column of every row group but the first one.
         assert_eq!(status.page_cache.read_ahead, read.row_groups_scanned - 1, "{status:?}");
         assert!(read.bytes_read <= status.segment_bytes, "{read:?} {status:?}");
     });

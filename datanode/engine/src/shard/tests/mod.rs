@@ -3,6 +3,7 @@
 mod compaction;
 mod compression;
 mod corpora;
+mod deletions;
 mod faults;
 mod flushes;
 mod leaves;
@@ -30,6 +31,7 @@ use super::*;
 use crate::disk::SimulatedDisk;
 use crate::replica::WriteMode;
 use crate::scan::{ScanStatistics, SortKey};
+use crate::settled::Settled;
 
 const EPOCH: Epoch = Epoch(1);
 const CHUNK: ChunkId = ChunkId(7);
@@ -88,13 +90,14 @@ fn write(sequence: u64, values: impl IntoIterator<Item = i64>) -> Write {
         chunk: CHUNK,
         epoch: EPOCH,
         transaction: id(sequence),
-        low_water: Sequence(0),
+        settled: Settled::default(),
         piece: 0,
         command: CommandId(0),
         snapshot: Ts(1),
         schema_version: SchemaVersion(1),
         mode: WriteMode::OnePhase,
         rows: rows(values),
+        deleted: None,
     }
 }
 
@@ -125,7 +128,7 @@ fn scan_at(snapshot: u64) -> Scan {
     }
 }
 
-/// The values that a scan returns, sorted, and what it did.
+/// The values that a scan returns, sorted, and its statistics.
 async fn scanned<D: Disk>(shard: &Shard<D>, scan: Scan) -> Result<(Vec<i64>, ScanStatistics), Refusal> {
     let (mut found, batch_rows) = (Vec::new(), scan.batch_rows);
     let mut stream = shard.scan(scan)?;
@@ -161,13 +164,13 @@ fn up_to(count: i64) -> Vec<i64> {
     (0..count).collect()
 }
 
-/// A file of the disk whose name ends so.
+/// A file of the disk whose name ends with `suffix`.
 fn file(disk: &SimulatedDisk, suffix: &str) -> PathBuf {
     let found = disk.files(&simulated()).into_iter().find(|path| path.to_string_lossy().ends_with(suffix));
     found.unwrap_or_else(|| panic!("no file ends with {suffix}"))
 }
 
-/// How often each value was found, for messages.
+/// Number of occurrences of each value, for messages.
 fn counts(values: &[i64]) -> BTreeMap<i64, usize> {
     values.iter().fold(BTreeMap::new(), |mut counts, value| {
         *counts.entry(*value).or_default() += 1;

@@ -36,7 +36,7 @@ fn a_read_waits_for_what_commits_at_or_below_its_snapshot() {
         let (_, shard) = open_simulated(1).await;
         let written = shard.write(write(1, 0..5));
         futures::pin_mut!(written);
-        // Appended when the reader comes, not synced: it must be waited for, not skipped.
+        // The record is appended but not synced when the reader comes. The reader must wait for it, not skip it.
         assert!(futures::poll!(&mut written).is_pending());
         assert_eq!(values_at(&shard, 50).await, up_to(5));
         assert_eq!(written.await.unwrap().commit, Some(Ts(11)));

@@ -64,7 +64,7 @@ fn power_cuts_at_any_moment_lose_nothing_acknowledged() {
                     shard.flush().await.unwrap();
                 }
             }
-            // The last write dies on the way, or a flush does.
+            // The last write fails halfway, or a flush does.
             disk.fail_sync(1 + seed % 4);
             let last = if seed % 2 == 0 {
                 shard.write(write(99, acknowledged..acknowledged + 300)).await.is_ok()
@@ -160,7 +160,7 @@ fn a_missing_segment_manifest_or_log_is_damage() {
             let (disk, shard) = open_simulated(7).await;
             shard.write(write(1, 0..1000)).await.unwrap();
             shard.flush().await.unwrap();
-            // The log lets go of the chunk's description.
+            // The log releases the file with the chunk's description.
             for n in 0..40 {
                 let other = Write { chunk: OTHER, ..write(100 + n, 0..1000) };
                 shard.write(other).await.unwrap();
@@ -206,7 +206,7 @@ fn a_closed_shard_has_a_marked_log() {
         let (disk, shard) = open_simulated(9).await;
         shard.write(write(1, 0..10)).await.unwrap();
         shard.close().await;
-        // The rows stand in the third batch, after the two chunks; with the mark behind it this is surely rot.
+        // The rows are in the third batch, after the two chunks. The mark behind them proves that this is rot.
         disk.flip_bit(&file(&disk, "wal/0000000000000001.wal"), 3 * BLOCK_BYTES as u64 + 200, 1);
         assert!(matches!(reopen(&disk, &simulated()).await, Err(EngineError::Corruption { .. })));
     });

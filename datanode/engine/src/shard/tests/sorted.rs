@@ -17,7 +17,7 @@ fn by(column: usize) -> SortColumn {
     SortColumn { column, descending: false, nulls_first: false }
 }
 
-/// Orders that series lie in, those that they lie in without time, and some that they do not lie in.
+/// Orders in which series are stored, the same orders without time, and others.
 pub(super) fn random_order(random: &mut ChaCha8Rng) -> Vec<SortColumn> {
     let orders: [&[usize]; 9] = [
         &[TIME],
@@ -40,7 +40,7 @@ pub(super) fn random_order(random: &mut ChaCha8Rng) -> Vec<SortColumn> {
     order.iter().map(column).collect()
 }
 
-/// By all or one of the series' columns, or none; by time in either direction, or behind another column.
+/// Series by all their columns, one of them or none. Time is in either direction, or after another column.
 pub(super) fn random_compression(random: &mut ChaCha8Rng) -> CompressionOrder {
     let segment_by: [&[usize]; 4] = [&[HOST, RACK], &[HOST], &[RACK], &[]];
     let descending = random.random_bool(0.5);
@@ -92,7 +92,7 @@ fn check_order(rows: &[Row], order: &[SortColumn], message: &str) {
     assert_eq!(misplaced, None, "{message}");
 }
 
-/// What a look sees, in its order.
+/// Checks that a sorted scan returns the rows of a look in their order.
 pub(super) async fn check(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look, expected: &BTreeSet<Row>) {
     let message = format!("seed {seed}: {look:?}");
     let scan = Scan { bounds: look.bounds.clone(), batch_rows: 100, ..all_columns(look.snapshot) };
@@ -106,14 +106,14 @@ pub(super) async fn check(seed: u64, shard: &Shard<SimulatedDisk>, look: &Look, 
     assert_eq!(found, expected, "{message}");
 }
 
-/// Times from `first` on, two rows for each of the hosts at each.
+/// Times from `first` on, with two rows of each host at each time.
 fn times(first: i64, count: i64, hosts: i64) -> Vec<Row> {
     let row =
         |n: i64| (first + n / (2 * hosts), Some(format!("host_{}", n % hosts)), Some(0), Some(n % 7), first * 1000 + n);
     (0..count * 2 * hosts).map(row).collect()
 }
 
-/// Two chunks of two segments each, the second one of which is late, and rows in memory.
+/// Two chunks of two segments each, of which the second one came late, and rows in memory.
 async fn two_chunks() -> Shard<SimulatedDisk> {
     let (shard, _) = Shard::open_on(SimulatedDisk::new(1), options(&simulated())).await.unwrap();
     let mut sequence = 0;
@@ -171,7 +171,7 @@ fn who_wants_few_rows_reads_few() {
         let (time, name, read) = first_of(&newest, &[host("host_1")]).await;
         assert_eq!((time, name.as_str()), (11_899, "host_1"));
         let in_memory = 2 * 8000;
-        // The older chunk's segments were opened by nobody.
+        // The segments of the older chunk were never opened.
         assert!(read.segments_scanned <= 2 && read.rows_scanned <= in_memory + 2 * 1024, "{read:?}");
         let (time, name, read) = first_of(&[by(HOST), by(TIME)], &[]).await;
         assert_eq!((time, name.as_str()), (0, "host_0"));
@@ -231,7 +231,7 @@ fn a_scan_of_many_rows_holds_few_of_them() {
             most = most.max(shard.status().scan_bytes);
         }
         assert_eq!(rows, 800_000);
-        // Decoded, a row has 50 bytes.
+        // A decoded row has 50 bytes.
         assert!((1..17 << 20).contains(&most), "{most} bytes of 800,000 rows");
         assert_eq!(shard.status().scan_bytes, 0);
     });
@@ -263,7 +263,7 @@ fn the_next_row_group_is_read_ahead_of_those_who_want_many_rows() {
         }
         let (row_groups, status) = (stream.statistics().row_groups_scanned, shard.status());
         assert!(rows == 400_000 && row_groups > 4, "{rows} rows, {row_groups} row groups");
-        // Some page of each but the first one.
+        // Some page of every row group but the first one.
         assert!(status.page_cache.read_ahead >= row_groups - 1, "{status:?}");
         drop(stream);
         assert_eq!(shard.status().scan_bytes, 0);

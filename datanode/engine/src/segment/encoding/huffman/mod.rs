@@ -1,11 +1,12 @@
-//! Symbols of one byte with a Huffman code, in blocks that are decoded by themselves: one code for all, a stream of bits for
-//! each block. zstd has the same code, but one table per frame, so that only a whole page is worth one.
+//! Symbols of one byte with a Huffman code, in blocks that can be decoded independently: one code for all blocks, and a
+//! stream of bits for each. zstd has such codes, too, but one table per frame, which pays only for a whole page.
 //!
 //! ```text
 //! offset  size  field
 //!      0     1  least symbol that is there, a
 //!      1     1  greatest symbol, z
-//!      2     n  lengths of the codes of a..=z in bits, 4 bits each, the first one low; 0: not there, or it is the only one
+//!      2     n  lengths of the codes of a..=z in bits, 4 bits each, the first one low; 0: the symbol does not occur,
+//!               or is the only one
 //!     ..     n  bytes of each block's stream: Packed
 //!     ..    ..  the streams
 //!     ..     8  zero
@@ -23,35 +24,35 @@ use super::{Flaw, Input, packed};
 
 mod tables;
 
-/// Longest code. As zstd has it: a window of so many bits indexes a table that fits the first cache.
+/// Longest code, as in zstd: a window of this many bits indexes a table that fits into the first-level cache.
 const LENGTH_MAX: u32 = 11;
 const WINDOW: usize = 1 << LENGTH_MAX;
-/// Blocks that are decoded at once: each waits for its own loads only.
+/// Number of blocks that are decoded side by side, since each waits only for its own loads.
 pub const LANES: usize = 4;
 /// Look-ups between two refills of 56 bits.
 const LOOKUPS: usize = 56 / LENGTH_MAX as usize;
 const PADDING_BYTES: usize = 8;
-/// Codes that a writer has in mind.
+/// Most codes that a writer remembers.
 const KNOWN_CODES: usize = 16;
-/// A known code may take one bit in so many more than the shortest.
+/// A remembered code may take 1 / 100 more bits than the shortest code.
 const KNOWN_COSTS_PART: u64 = 100;
-/// Symbols on each side of those that are there which a new code has, too: the next page may have them.
+/// Number of symbols below and above those of a page that get a code, too, because the next page may have them.
 const MARGIN: usize = 2;
 
-/// A block of symbols; what is after the last one is not defined.
+/// A block of symbols; bytes after the last symbol are undefined.
 pub type Block = [u8; BLOCK + 8];
 
-/// Lengths of the codes by symbol.
+/// A Huffman code: for each symbol the length of its code.
 #[derive(Clone, Debug)]
 pub struct Code {
     lengths: [u8; 256],
 }
 
 impl Code {
-    /// The code that is shortest for symbols that come so often; `None` when there are none.
+    /// The shortest code for symbols with these counts; `None` without symbols.
     ///
-    /// Package-merge (Larmore, Hirschberg 1990): of coins of each denomination, the cheapest ones are paired up into one
-    /// of the next denomination, as often as a code may be long. A symbol's length is the number of its coins in use.
+    /// Package-merge (Larmore, Hirschberg 1990): the cheapest coins of a denomination are paired into coins of the next
+    /// one, as many times as a code may have bits. The length of a symbol's code is the number of its coins in use.
     pub fn of(counts: &[u32; 256]) -> Option<Self> {
         let mut symbols: Vec<u8> = (0..=u8::MAX).filter(|symbol| counts[usize::from(*symbol)] > 0).collect();
         symbols.sort_by_key(|symbol| counts[usize::from(*symbol)]);
@@ -60,7 +61,7 @@ impl Code {
         if symbols.len() < 2 {
             return symbols.first().map(|_| Self { lengths });
         }
-        // Of each level, whether each coin is a symbol's own.
+        // For each level, whether each coin is a symbol's own or a pair.
         let mut levels: Vec<Vec<bool>> = Vec::with_capacity(LENGTH_MAX as usize);
         let mut coins = weights.clone();
         levels.push(vec![true; coins.len()]);
@@ -81,7 +82,7 @@ impl Code {
         Some(Self { lengths })
     }
 
-    /// Bits that symbols that come so often take.
+    /// Bits that symbols with these counts take.
     pub fn bits(&self, counts: &[u32; 256]) -> u64 {
         self.lengths.iter().zip(counts).map(|(length, count)| u64::from(*length) * u64::from(*count)).sum()
     }
@@ -90,7 +91,7 @@ impl Code {
         self.lengths.iter().zip(counts).all(|(length, count)| *length > 0 || *count == 0)
     }
 
-    /// Least and greatest symbol; of a code with one symbol, which has no bits, it is `only`.
+    /// Least and greatest symbol. A code with a single symbol has no bits; its symbol is `only`.
     fn ends(&self, only: u8) -> (u8, u8) {
         let is_there = |symbol: &u8| self.lengths[usize::from(*symbol)] > 0;
         let first = (0..=u8::MAX).find(is_there).unwrap_or(only);
@@ -99,7 +100,7 @@ impl Code {
 
     /// Each symbol's code, to be written lowest bit first.
     fn codes(&self) -> [u16; 256] {
-        // Of each length: how many there are, then the next one.
+        // For each length, first the number of codes, then the next code.
         let mut next = [0u32; 16];
         for length in self.lengths {
             next[usize::from(length)] += 1;
@@ -118,16 +119,16 @@ impl Code {
     }
 }
 
-/// The codes that a writer used last. Pages whose symbols come about as often share a code, so that readers, who keep the
+/// The codes that a writer used last. Pages with similar counts of symbols share a code. So readers, which cache the
 /// tables of some codes, seldom have to make new ones.
 #[derive(Debug, Default)]
 pub struct Codes {
-    /// The last used one first.
+    /// Remembered codes, the last used one first.
     known: VecDeque<Code>,
 }
 
 impl Codes {
-    /// A code for symbols that come so often; `None` when there are none.
+    /// A code for symbols with these counts; `None` without symbols.
     fn choose(&mut self, counts: &[u32; 256]) -> Option<Code> {
         let shortest = Code::of(counts)?;
         let bits = shortest.bits(counts);
@@ -146,7 +147,7 @@ impl Codes {
     }
 }
 
-/// With the symbols next to those that are there, as if each had come once.
+/// The counts, with at least one for every symbol between those that occur, and for some below and above.
 fn with_margin(counts: &[u32; 256]) -> [u32; 256] {
     let is_there = |symbol: &usize| counts[*symbol] > 0;
     let (Some(first), Some(last)) = ((0..256).find(is_there), (0..256).rfind(is_there)) else { return *counts };
@@ -157,7 +158,7 @@ fn with_margin(counts: &[u32; 256]) -> [u32; 256] {
     wider
 }
 
-/// Two ascending lists as one, and which came from the first.
+/// Merges two ascending lists; also tells which items came from the first.
 fn merge(first: &[u64], second: &[u64]) -> (Vec<u64>, Vec<bool>) {
     let (mut a, mut b) = (first, second);
     let mut merged = Vec::with_capacity(a.len() + b.len());
@@ -173,7 +174,7 @@ fn merge(first: &[u64], second: &[u64]) -> (Vec<u64>, Vec<bool>) {
 }
 
 pub fn counts(symbols: &[u8]) -> [u32; 256] {
-    // Four at a time: the same symbol again would wait for its own count.
+    // Four tables of counts in turn: a repeated symbol would otherwise wait for its own count.
     let mut counts = [[0u32; 256]; 4];
     let (fours, rest) = symbols.as_chunks::<4>();
     for four in fours {
@@ -187,17 +188,17 @@ pub fn counts(symbols: &[u8]) -> [u32; 256] {
     std::array::from_fn(|symbol| counts.iter().map(|counts| counts[symbol]).sum())
 }
 
-/// Bytes that symbols that come so often take, about.
+/// Estimated bytes of symbols with these counts.
 pub fn estimate(counts: &[u32; 256]) -> usize {
     let Some(code) = Code::of(counts) else { return 0 };
     let rows: usize = counts.iter().map(|count| *count as usize).sum();
     let (first, last) = code.ends(0);
-    // A length of some 11 bits and half a byte lost for each block.
+    // Two bytes for each block: its length takes some 11 bits, and half a byte is lost at its end.
     let blocks = rows.div_ceil(BLOCK) * 2;
     2 + usize::from(last - first) / 2 + 12 + blocks + PADDING_BYTES + code.bits(counts) as usize / 8
 }
 
-/// Appends the symbols, in blocks of so many.
+/// Appends the symbols, in blocks of `block_rows`.
 pub fn encode(symbols: &[u8], block_rows: usize, codes: &mut Codes, out: &mut Vec<u8>) {
     let Some(code) = codes.choose(&counts(symbols)) else { return };
     let (first, last) = code.ends(symbols[0]);
@@ -232,20 +233,20 @@ fn write_stream(symbols: &[u8], codes: &[u16; 256], lengths: &[u8; 256], out: &m
     out.extend_from_slice(&bits.to_le_bytes()[..count.div_ceil(8) as usize]);
 }
 
-/// Symbols that were found in a page, not decoded yet.
+/// Symbols of a page that are not decoded yet.
 pub struct Symbols<'a> {
     rows: usize,
     block_rows: usize,
-    /// All streams, and eight bytes more.
+    /// All streams, and eight bytes of padding.
     streams: &'a [u8],
-    /// Where each block's stream begins, and where the last one ends.
+    /// Start of each block's stream, and the end of the last one.
     starts: Vec<u32>,
     tables: Rc<Tables>,
 }
 
 impl<'a> Symbols<'a> {
-    /// Reads what comes before the streams of `rows` symbols in blocks of `block_rows`, at most 1024, of which `wanted`
-    /// are going to be decoded.
+    /// Reads a page of `rows` symbols up to the end of its streams. Blocks have `block_rows` symbols, at most 1024;
+    /// `wanted` blocks are going to be decoded.
     pub fn read(input: &mut Input<'a>, rows: usize, block_rows: usize, wanted: usize) -> Result<Self, Flaw> {
         let tables = Tables::read(input, wanted.saturating_mul(block_rows))?;
         let lengths = packed::decode_all(input, rows.div_ceil(block_rows), |length| length)?;
@@ -253,7 +254,7 @@ impl<'a> Symbols<'a> {
         let mut end = 0u32;
         starts.push(end);
         for length in lengths {
-            // The longest code for each row of a block.
+            // No stream can be longer than the longest code for each of its rows.
             if !(0..=(block_rows * LENGTH_MAX as usize / 8) as i64).contains(&length) {
                 return Err(Flaw("a block of symbols has an impossible length"));
             }
@@ -264,16 +265,16 @@ impl<'a> Symbols<'a> {
         Ok(Self { rows, block_rows, streams, starts, tables })
     }
 
-    /// Decodes the first symbols of up to as many blocks as there are lanes, each into a lane of its own. A block is
-    /// named with how many of its symbols are wanted.
+    /// Decodes the first symbols of several blocks, each into a lane of its own. `blocks` has the number of each block
+    /// and how many of its symbols are wanted.
     ///
     /// # Panics
-    /// When there is no such block, or there are more than lanes.
+    /// When a block does not exist, or when there are more blocks than lanes.
     #[inline(always)]
     pub fn decode(&self, blocks: &[(usize, usize)], lanes: &mut [Block; LANES]) -> Result<(), Flaw> {
         let mut streams = [(0, 0); LANES];
         streams[..blocks.len()].copy_from_slice(blocks);
-        // One that is not wanted costs nothing but its look at the first block.
+        // An unused lane only costs a look at the first block.
         let streams = streams.map(|block| self.stream(&block));
         let is_within = match (blocks.len(), streams) {
             (0..=1, [a, ..]) => self.decode_streams([a], lanes),
@@ -284,7 +285,7 @@ impl<'a> Symbols<'a> {
         if is_within { Ok(()) } else { Err(Flaw("a block of symbols ends early")) }
     }
 
-    /// Whether the streams were as long as they had to be.
+    /// Whether every stream was long enough for its symbols.
     #[inline(always)]
     fn decode_streams<const N: usize>(&self, mut streams: [Stream<'a>; N], lanes: &mut [Block; LANES]) -> bool {
         let Some(lanes) = lanes.first_chunk_mut() else { return false };
@@ -307,22 +308,22 @@ impl<'a> Symbols<'a> {
     }
 }
 
-/// A block's stream while it is read.
+/// A block's stream while it is decoded.
 struct Stream<'a> {
-    /// From its first byte to the end of all streams and their padding.
+    /// Bytes from the start of the stream to the end of all streams and their padding.
     bytes: &'a [u8],
     bytes_max: usize,
     at: usize,
     bits: u64,
-    /// Of `bits`, which were read from before `at`.
+    /// Number of valid bits in `bits`, which come from bytes before `at`.
     count: u32,
-    /// Symbols that were decoded, of so many.
+    /// Number of decoded symbols; `symbols` is the number of wanted ones.
     done: usize,
     symbols: usize,
 }
 
 impl Stream<'_> {
-    /// At least 56 bits are there afterwards; beyond the end they are zeros.
+    /// Loads bits until there are at least 56. Beyond the end they are zeros.
     #[inline(always)]
     fn refill(&mut self) {
         let word =
@@ -338,7 +339,7 @@ impl Stream<'_> {
         self.count -= bits;
     }
 
-    /// Decodes up to seven symbols; goes on only where `mask` is all ones, not zero.
+    /// Decodes up to seven symbols. The stream advances only if `mask` is all ones, and stays if it is zero.
     #[inline(always)]
     fn next_wide(&mut self, table: &Wide, out: &mut Block, mask: u64) {
         let entry = table[self.bits as usize % WINDOW];
@@ -350,7 +351,7 @@ impl Stream<'_> {
         self.done += (entry >> 60) as usize;
     }
 
-    /// Decodes one symbol; goes on only where `mask` is all ones, not zero.
+    /// Decodes one symbol. The stream advances only if `mask` is all ones, and stays if it is zero.
     #[inline(always)]
     fn next_narrow(&mut self, table: &Narrow, out: &mut Block, mask: u32) {
         let [symbol, bits] = table[self.bits as usize % WINDOW].to_le_bytes();
@@ -359,7 +360,7 @@ impl Stream<'_> {
         self.done += (mask & 1) as usize;
     }
 
-    /// Whether so many look-ups in the wide table give no symbol too many.
+    /// Whether this many look-ups in the wide table surely give no more symbols than are wanted.
     #[inline(always)]
     fn has_wide(&self, lookups: usize) -> bool {
         self.done + lookups * WIDE_SYMBOLS <= self.symbols
@@ -370,13 +371,13 @@ impl Stream<'_> {
         self.done >= self.symbols
     }
 
-    /// Whether the bits that were used are its own, but for those of one look-up.
+    /// Whether the stream ended within its own bytes. The last look-up may have read beyond them.
     fn is_within(&self) -> bool {
         self.at * 8 <= self.bytes_max * 8 + self.count as usize + LENGTH_MAX as usize
     }
 }
 
-/// Streams side by side, since each waits for its own loads only.
+/// Decodes streams side by side, since each waits only for its own loads.
 #[inline(always)]
 fn read<const N: usize>(streams: &mut [Stream<'_>; N], tables: &Tables, lanes: &mut [Block; N]) {
     match tables.wide() {
@@ -397,7 +398,7 @@ fn read_wide<const N: usize>(streams: &mut [Stream<'_>; N], table: &Wide, lanes:
             }
         }
     }
-    // Those that are done stay where they are, while the others go on beside them.
+    // Finished streams stay where they are while the others continue.
     while !streams.iter().all(Stream::is_done) {
         for stream in streams.iter_mut() {
             stream.refill();
@@ -453,7 +454,7 @@ mod tests {
         bytes
     }
 
-    /// Their bytes in blocks of 1024.
+    /// Size of the symbols in blocks of 1024, after a check of several ways to decode them.
     fn check(symbols: &[u8]) -> usize {
         let mut bytes = Vec::new();
         for block_rows in [64, 256, BLOCK] {

@@ -1,5 +1,5 @@
-//! Tables for decoding a code. Pages of like columns have the same few codes, so each thread keeps the tables that it made
-//! last: reading one block of a page then costs no more than that block.
+//! Tables that decode a code. Pages of similar columns have the same few codes, so each thread caches the tables that
+//! it used last. One block of a page then costs no more than that block to read.
 
 use std::cell::{Cell, OnceCell, RefCell};
 use std::collections::VecDeque;
@@ -12,26 +12,27 @@ use crate::segment::encoding::{Flaw, Input};
 
 /// Most symbols of one look-up in the wide table.
 pub const WIDE_SYMBOLS: usize = 7;
-/// Making the wide table takes as long as reading so many symbols without.
+/// Making the wide table takes as long as decoding this many symbols without it.
 const WIDE_WANTED_MIN: usize = 6 * 1024;
-/// Of 20 KiB each.
+/// Most codes whose tables a thread caches; tables take 20 KiB.
 const KEPT: usize = 64;
 
-/// From the next 11 bits of a stream to what they say.
+/// Maps the next 11 bits of a stream to the symbols that they begin with.
 pub type Narrow = [u16; WINDOW];
 pub type Wide = [u64; WINDOW];
 
 /// A code's tables.
 pub struct Tables {
-    /// Symbol (low byte) and the length of its code.
+    /// Symbol (low byte) and length of its code, for each window.
     pub narrow: Box<Narrow>,
     wide: OnceCell<Box<Wide>>,
-    /// Symbols that were read with these tables.
+    /// Number of symbols that were decoded, or will be, with these tables.
     wanted: Cell<usize>,
 }
 
 impl Tables {
-    /// Reads a code; its tables are made, or are there from another page. So many symbols are to be read with them.
+    /// Reads a code, and takes its tables from the cache or makes them. `wanted` symbols are going to be decoded with
+    /// them.
     pub fn read(input: &mut Input<'_>, wanted: usize) -> Result<Rc<Self>, Flaw> {
         let description = Description::read(input)?;
         let tables = KEPT_TABLES.with_borrow_mut(|kept| kept.get(description))?;
@@ -39,8 +40,8 @@ impl Tables {
         Ok(tables)
     }
 
-    /// Up to seven symbols (low bytes first), the length of their codes (bits 56..60) and their number (above). There
-    /// once it pays.
+    /// The wide table, made only once it pays. An entry has up to seven symbols (low bytes first), the length of their
+    /// codes (bits 56..60) and their number (above).
     pub fn wide(&self) -> Option<&Wide> {
         let is_worth_it = self.wide.get().is_some() || self.wanted.get() >= WIDE_WANTED_MIN;
         is_worth_it.then(|| &**self.wide.get_or_init(|| widened(&self.narrow)))
@@ -56,7 +57,7 @@ thread_local! {
     static KEPT_TABLES: RefCell<Kept> = RefCell::default();
 }
 
-/// Tables of codes that were met, the last used ones first.
+/// Cached tables, the last used ones first.
 #[derive(Default)]
 struct Kept(VecDeque<KeptTables>);
 
@@ -89,7 +90,7 @@ impl Kept {
     }
 }
 
-/// A code as a page has it: least and greatest symbol, and half a byte for each from the one to the other.
+/// A code as a page stores it: least and greatest symbol, and half a byte for each symbol of this range.
 #[derive(Clone, Copy)]
 struct Description<'a> {
     first: u8,
@@ -113,7 +114,7 @@ impl<'a> Description<'a> {
     }
 }
 
-/// `only` is the symbol of a code that has no bits.
+/// The narrow table. `only` is the symbol of a code without bits.
 fn narrow(code: &Code, only: u8) -> Result<Box<Narrow>, Flaw> {
     if code.lengths.iter().all(|length| *length == 0) {
         return Ok(Box::new([u16::from(only); WINDOW]));
@@ -127,7 +128,8 @@ fn narrow(code: &Code, only: u8) -> Result<Box<Narrow>, Flaw> {
     let symbols: Vec<usize> = (0..256).filter(|symbol| code.lengths[*symbol] > 0).collect();
     let mut table = Box::new([0u16; WINDOW]);
     for length in 1..=LENGTH_MAX {
-        // Windows with one more bit begin like those without it, but for those that are codes now.
+        // A window with one more bit begins with the same symbol as before, unless it is itself a code of the new
+        // length.
         let half = 1 << (length - 1);
         table.copy_within(..half, half);
         for symbol in symbols.iter().filter(|symbol| u32::from(code.lengths[**symbol]) == length) {
@@ -137,20 +139,20 @@ fn narrow(code: &Code, only: u8) -> Result<Box<Narrow>, Flaw> {
     Ok(table)
 }
 
-/// One in each byte.
+/// A one in each byte.
 const ONES: u64 = 0x01_01_01_01_01_01_01_01;
 
-/// What follows a window's first symbol is what the rest of the window says, as far as the rest's bits are known: bits
-/// from beyond the window are taken for zeros there.
+/// The wide table. After a window's first symbol come the symbols of the remaining bits, as far as these are known:
+/// bits beyond the window count as zeros there.
 fn widened(narrow: &Narrow) -> Box<Wide> {
     let mut table = Box::new([0u64; WINDOW]);
-    // Of each window, the bits that are used by its first symbol, by its first two and so on, a byte each.
+    // For each window, the bits used by its first symbol, by its first two and so on, one byte each.
     let mut ends = Box::new([0u64; WINDOW]);
     for window in 0..WINDOW {
         let [symbol, bits] = narrow[window].to_le_bytes();
         let rest = window >> bits;
         let (symbols, used) = if rest == window {
-            // Of zeros only, or without any bits: always the same symbol.
+            // The rest is zeros only, or the code has no bits: the same symbol repeats.
             let each = u64::from(bits) * ONES;
             (u64::from(symbol) * ONES, (0..8).fold(0u64, |sum, place| sum.wrapping_add(each << (8 * place))))
         } else {
@@ -158,7 +160,7 @@ fn widened(narrow: &Narrow) -> Box<Wide> {
             (table[rest] << 8 | u64::from(symbol), of_rest)
         };
         ends[window] = used;
-        // Uses ascend: those of at most 11 bits are the first ones.
+        // The numbers of used bits ascend, so the symbols that fit into 11 bits are the first ones.
         let fitting = (((0x80 | u64::from(LENGTH_MAX)) * ONES).wrapping_sub(used) & (0x80 * ONES)).count_ones();
         let count = fitting.min(WIDE_SYMBOLS as u32);
         let length = used >> (8 * (count - 1)) & 0xff;

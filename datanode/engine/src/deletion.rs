@@ -1,0 +1,184 @@
+//! Deleted rows. A deletion names rows by their values (R19), or all rows of a time range. Only rows that its statement
+//! saw are deleted, not equal rows that are written later. Deleted rows stay in place; readers skip them.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, Int64Array, RecordBatch};
+use arrow::buffer::BooleanBuffer;
+use arrow::error::ArrowError;
+use meridian_proto::row_hash::{numbers_of_times, row_hashes};
+use meridian_proto::schema::TableSchema;
+use meridian_proto::{ColumnId, CommandId, TransactionId, Ts};
+
+use crate::visibility::{Outcome, View};
+
+/// The rows that a deletion names.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DeletedRows {
+    /// Range of the time column, both ends included; `None`: any time.
+    pub time: Option<(i64, i64)>,
+    /// Sorted hashes of the deleted rows; `None`: all rows of the time range.
+    pub hashes: Option<Vec<u128>>,
+}
+
+impl DeletedRows {
+    pub fn overlaps(&self, time: Option<(i64, i64)>) -> bool {
+        let (Some((min, max)), Some((other_min, other_max))) = (self.time, time) else { return true };
+        min <= other_max && other_min <= max
+    }
+
+    /// Whether both may name the same row.
+    fn meets(&self, other: &Self) -> bool {
+        self.overlaps(other.time)
+            && match (&self.hashes, &other.hashes) {
+                (Some(one), Some(another)) => {
+                    let (few, many) = if one.len() < another.len() { (one, another) } else { (another, one) };
+                    few.iter().any(|hash| many.binary_search(hash).is_ok())
+                }
+                _ => true,
+            }
+    }
+}
+
+/// A statement's deletion in one chunk.
+#[derive(Debug)]
+pub struct Deletion {
+    pub transaction: TransactionId,
+    pub command: CommandId,
+    /// Snapshot of the statement. Rows that it did not see are not deleted.
+    pub snapshot: Ts,
+    pub rows: Arc<DeletedRows>,
+    commit: Cell<Option<Ts>>,
+    /// Whether the transaction was rolled back to a savepoint before this deletion.
+    is_undone: Cell<bool>,
+}
+
+/// Origin of a row, which decides whether a deletion's statement saw it.
+#[derive(Clone, Copy, Debug)]
+pub enum Origin {
+    Committed(Ts),
+    /// A staged row: its transaction, the command that wrote it, and the commit timestamp if that is known.
+    Stage(TransactionId, CommandId, Option<Ts>),
+}
+
+impl Deletion {
+    /// `commit`: `None` while the transaction is undecided.
+    #[must_use]
+    pub fn new(
+        transaction: TransactionId,
+        command: CommandId,
+        snapshot: Ts,
+        rows: Arc<DeletedRows>,
+        commit: Option<Ts>,
+    ) -> Self {
+        Self { transaction, command, snapshot, rows, commit: Cell::new(commit), is_undone: Cell::new(false) }
+    }
+
+    #[must_use]
+    pub fn commit(&self) -> Option<Ts> {
+        self.commit.get()
+    }
+
+    pub fn set_commit(&self, commit: Ts) {
+        self.commit.set(Some(commit));
+    }
+
+    pub fn undo(&self) {
+        self.is_undone.set(true);
+    }
+
+    /// Whether the deletion hides its rows from a reader with this view.
+    #[must_use]
+    pub fn is_seen(&self, view: &View) -> bool {
+        let outcome = self.commit.get().map_or(Outcome::Undecided, Outcome::Committed);
+        !self.is_undone.get() && view.sees_stage(self.transaction, self.command, outcome)
+    }
+
+    /// Whether the statement saw a row of this origin.
+    fn saw(&self, origin: Origin) -> bool {
+        match origin {
+            Origin::Committed(commit) => commit <= self.snapshot,
+            Origin::Stage(transaction, command, _) if transaction == self.transaction => command < self.command,
+            Origin::Stage(_, _, commit) => commit.is_some_and(|commit| commit <= self.snapshot),
+        }
+    }
+
+    /// R20: whether this deletion conflicts with a deletion of `rows` by another transaction that does not see it.
+    #[must_use]
+    pub fn conflicts(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> bool {
+        let is_unseen = self.commit.get().is_none_or(|commit| commit > snapshot);
+        self.transaction != transaction && is_unseen && self.rows.meets(rows)
+    }
+}
+
+/// Rows of a batch, prepared to be matched with deletions. Their hashes are computed only when first needed.
+pub struct Candidates<'a> {
+    columns: Vec<(ColumnId, &'a ArrayRef)>,
+    rows: usize,
+    times: Option<Int64Array>,
+    hashes: Option<Vec<u128>>,
+}
+
+impl<'a> Candidates<'a> {
+    /// `time`: the column that the time ranges of deletions refer to.
+    pub fn try_new(batch: &'a RecordBatch, schema: &TableSchema, time: Option<ColumnId>) -> Result<Self, ArrowError> {
+        let columns: Vec<_> = schema.columns.iter().map(|column| column.id).zip(batch.columns()).collect();
+        let times =
+            columns.iter().find(|(id, _)| Some(*id) == time).map(|(_, column)| numbers_of_times(column)).transpose()?;
+        Ok(Self { columns, rows: batch.num_rows(), times, hashes: None })
+    }
+
+    /// The rows that the deletion names and its statement saw.
+    pub fn hits(&mut self, deletion: &Deletion, origin: impl Fn(usize) -> Origin) -> Result<Vec<u32>, ArrowError> {
+        let rows = &deletion.rows;
+        let is_then = |row: &usize| match (rows.time, &self.times) {
+            (Some((min, max)), Some(times)) => times.is_valid(*row) && (min..=max).contains(&times.value(*row)),
+            _ => true,
+        };
+        let mut hits: Vec<u32> =
+            (0..self.rows).filter(is_then).filter(|row| deletion.saw(origin(*row))).map(|row| row as u32).collect();
+        if let Some(wanted) = rows.hashes.as_ref().filter(|_| !hits.is_empty()) {
+            let hashes = match self.hashes.take() {
+                Some(hashes) => hashes,
+                None => row_hashes(self.columns.iter().copied(), self.rows)
+                    .map_err(|error| ArrowError::ComputeError(error.to_string()))?,
+            };
+            hits.retain(|row| wanted.binary_search(&hashes[*row as usize]).is_ok());
+            self.hashes = Some(hashes);
+        }
+        Ok(hits)
+    }
+}
+
+/// The deletions that a reader sees, to filter rows in memory.
+pub struct Deletions<'a> {
+    pub seen: Vec<Rc<Deletion>>,
+    pub schema: &'a TableSchema,
+    pub time: Option<ColumnId>,
+}
+
+impl Deletions<'_> {
+    /// Mask of the rows that are not deleted; `None`: none is deleted. The batch must have all columns of the table.
+    pub fn left(
+        &self,
+        batch: &RecordBatch,
+        origin: impl Fn(usize) -> Origin,
+    ) -> Result<Option<BooleanBuffer>, ArrowError> {
+        if self.seen.is_empty() || batch.num_rows() == 0 {
+            return Ok(None);
+        }
+        let mut candidates = Candidates::try_new(batch, self.schema, self.time)?;
+        let mut is_deleted = vec![false; batch.num_rows()];
+        for deletion in &self.seen {
+            for row in candidates.hits(deletion, &origin)? {
+                is_deleted[row as usize] = true;
+            }
+        }
+        if !is_deleted.contains(&true) {
+            return Ok(None);
+        }
+        Ok(Some(BooleanBuffer::collect_bool(is_deleted.len(), |row| !is_deleted[row])))
+    }
+}

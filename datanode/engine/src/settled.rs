@@ -1,0 +1,61 @@
+//! The settled transactions of a gateway: every participant has logged their outcome, and none of their messages will
+//! be repeated. A chunk forgets settled transactions.
+
+use meridian_proto::Sequence;
+
+/// All sequences below `below`, except those in `open`. An idle transaction is listed in `open`, so that it keeps no
+/// other transaction from being settled.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Settled {
+    pub below: Sequence,
+    /// Sorted sequences that are not settled.
+    pub open: Vec<Sequence>,
+}
+
+impl Settled {
+    #[must_use]
+    pub fn holds(&self, sequence: Sequence) -> bool {
+        sequence < self.below && self.open.binary_search(&sequence).is_err()
+    }
+
+    /// Adds the report of another message of the same gateway. Messages may overtake one another, so a settled sequence
+    /// stays settled. Returns true when more is settled than before.
+    pub fn join(&mut self, other: &Self) -> bool {
+        let (older, newer) = if self.below <= other.below { (&*self, other) } else { (other, &*self) };
+        let is_open = |sequence: &Sequence| *sequence >= older.below || older.open.binary_search(sequence).is_ok();
+        let open: Vec<Sequence> = newer.open.iter().copied().filter(is_open).collect();
+        let joined = Self { below: newer.below, open };
+        let is_more = joined != *self;
+        *self = joined;
+        is_more
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn settled(below: u64, open: &[u64]) -> Settled {
+        Settled { below: Sequence(below), open: open.iter().copied().map(Sequence).collect() }
+    }
+
+    #[test]
+    fn whatever_either_message_knows_to_be_settled_is_settled() {
+        let marks = [(5, vec![]), (9, vec![3, 7]), (9, vec![7]), (12, vec![3, 7, 10]), (1, vec![])];
+        for (a, a_open) in &marks {
+            for (b, b_open) in &marks {
+                let (one, other) = (settled(*a, a_open), settled(*b, b_open));
+                let mut joined = one.clone();
+                let is_more = joined.join(&other);
+                for sequence in (0..15).map(Sequence) {
+                    assert_eq!(
+                        joined.holds(sequence),
+                        one.holds(sequence) || other.holds(sequence),
+                        "{one:?} {other:?}"
+                    );
+                }
+                assert_eq!(is_more, joined != one);
+            }
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Chunks with work for the background loop, so that the loop need not look at all chunks of a shard for the few that
+//! have some.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+
+use meridian_proto::ChunkId;
+
+use crate::pace::{Raised, Signal};
+
+#[derive(Default)]
+pub struct Due {
+    signal: Signal,
+    /// Chunks that got segments since compaction last found nothing to do there.
+    compactions: RefCell<BTreeSet<ChunkId>>,
+    /// Chunks with files that no manifest names and no reader uses.
+    leftovers: RefCell<BTreeSet<ChunkId>>,
+    /// Chunks with deleted rows.
+    deletions: RefCell<BTreeSet<ChunkId>>,
+}
+
+impl Due {
+    /// Resolves when something became due after this call.
+    pub fn next(&self) -> Raised<'_> {
+        self.signal.next()
+    }
+
+    pub fn raise(&self) {
+        self.signal.raise();
+    }
+
+    pub fn note_compaction(&self, chunk: ChunkId, is_due: bool) {
+        let mut compactions = self.compactions.borrow_mut();
+        if is_due {
+            compactions.insert(chunk);
+        } else {
+            compactions.remove(&chunk);
+        }
+    }
+
+    pub fn is_compaction(&self, chunk: ChunkId) -> bool {
+        self.compactions.borrow().contains(&chunk)
+    }
+
+    pub fn compactions(&self) -> Vec<ChunkId> {
+        self.compactions.borrow().iter().copied().collect()
+    }
+
+    pub fn note_deletions(&self, chunk: ChunkId) {
+        // The loop must learn when the space of these rows can be freed.
+        if self.deletions.borrow_mut().insert(chunk) {
+            self.signal.raise();
+        }
+    }
+
+    /// Keeps the chunks for which `has_any` is true.
+    pub fn retain_deletions(&self, has_any: impl FnMut(&ChunkId) -> bool) {
+        self.deletions.borrow_mut().retain(has_any);
+    }
+
+    pub fn note_leftovers(&self, chunk: ChunkId) {
+        self.leftovers.borrow_mut().insert(chunk);
+        self.signal.raise();
+    }
+
+    pub fn take_leftovers(&self) -> BTreeSet<ChunkId> {
+        self.leftovers.take()
+    }
+}
