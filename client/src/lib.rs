@@ -1,7 +1,7 @@
 //! How to reach a Meridian cluster from Rust.
 //!
-//! Behind the hidden feature `cluster` lies what nodes need to dial one another: channels, the meta group's client, the
-//! catalog as every node sees it, the data path's calls, and the transaction coordinator.
+//! The hidden feature `cluster` has what nodes need to reach one another: channels, the meta group's client, every
+//! node's view of the catalog, the calls of the data path, and the transaction coordinator.
 
 #[cfg(feature = "cluster")]
 #[doc(hidden)]

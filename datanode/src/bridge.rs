@@ -1,13 +1,15 @@
-//! Between tokio and the shards: the only file that knows both runtimes.
+//! The bridge between tokio and the shards: the only file that knows both runtimes.
 //!
-//! A shard is a thread with a glommio executor, pinned to a core; what it owns (`S`) never leaves it. Requests come in
-//! through one bounded inbox as closures over `S`, each becomes a task of its own, and answers go back through oneshot
-//! channels. A request that panics is answered; a thread that panics ends the process, since what it owned is gone.
+//! A shard is a thread with a glommio executor, pinned to a core. The state that it owns (`S`) never leaves it.
+//! Requests arrive through one bounded inbox as closures over `S`, and each runs as a task of its own. Answers return
+//! through oneshot channels. A request that panics gets an error as its answer. A thread that panics ends the process,
+//! since its state is lost.
 
 use std::any::Any;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
@@ -21,30 +23,34 @@ use meridian_proto::{Refusal, ShardId};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tracing::{error, info};
 
-/// Of a shard's thread. A condition of a thousand parts is walked recursively; what is not used takes no memory.
+/// Stack of a shard's thread. Conditions are evaluated recursively, and some have a thousand parts. Unused stack takes
+/// no memory.
 const STACK_BYTES: usize = 8 << 20;
 /// Requests of the write lane that a shard has at a time, waiting ones included.
 pub const MAILBOX_MESSAGES_MAX: usize = 1024;
-/// Scans that a shard runs at a time. Each holds a few batches and its aggregates, whose memory has a limit of its own.
+/// Scans that a shard runs at a time, without those that wait for their client to read. Further scans are queued.
 pub const SCANS_MAX: usize = 64;
-/// Room in the inbox beside those: heartbeats, status, shutdown.
+/// Limit for a shard's open scans: running, queued, or waiting for their client to read.
+const SCANS_OPEN_MAX: usize = 1 << 14;
+/// Room in the inbox for control messages: heartbeats, status, shutdown.
 const CONTROL_MESSAGES_MAX: usize = 64;
-/// Longest wait for room before a request is refused.
+/// Longest wait for room in the mailbox before a request is refused.
 const ROOM_WAIT: Duration = Duration::from_secs(5);
-/// How often a shard is asked whether it lives, and how long it may take to say so.
+/// Interval at which a shard is checked for life, and its longest time to answer.
 const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
 const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
-/// Registered I/O buffers per ring; an executor has three, pinned: 2 shards x 3 x 1 MiB. What does not fit is allocated.
+/// Registered I/O buffers per ring. They are pinned, and an executor has three rings: 2 shards x 3 x 1 MiB. Further
+/// buffers are allocated.
 const IO_MEMORY_BYTES: usize = 1 << 20;
 
-/// Which task queue of a shard a request runs in.
+/// The task queue of a shard in which a request runs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Lane {
-    /// Short requests, and whatever waits for the WAL.
+    /// Short requests, and requests that wait for the WAL.
     Write,
-    /// Long ones, which yield to the others batch by batch.
+    /// Long requests, which yield to the others after each batch.
     Scan,
-    /// Heartbeats, status, shutdown: in the queue of the writes, without waiting for room.
+    /// Heartbeats, status, shutdown. They run in the queue of the writes, without waiting for room.
     Control,
 }
 
@@ -55,7 +61,7 @@ enum Message<S> {
         lane: Lane,
         job: Job<S>,
     },
-    /// Ends the loop. What was sent before has been started.
+    /// Ends the loop. Requests that were sent before have been started.
     Stop,
 }
 
@@ -67,6 +73,9 @@ struct Mailbox<S> {
     inbox: flume::Sender<Message<S>>,
     writes: Arc<Semaphore>,
     scans: Arc<Semaphore>,
+    scans_open: Arc<Semaphore>,
+    /// Whether the shard has not answered for [`HEARTBEAT_DEADLINE`].
+    is_silent: AtomicBool,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -76,7 +85,31 @@ impl<S> Clone for ShardHandle<S> {
     }
 }
 
-/// The answer of a request that was sent.
+/// A scan's place among the [`SCANS_MAX`] that a shard runs at a time.
+pub struct Place {
+    shard: ShardId,
+    scans: Arc<Semaphore>,
+    held: Option<OwnedSemaphorePermit>,
+    _open: OwnedSemaphorePermit,
+}
+
+impl Place {
+    /// Gives up the place, so that another scan can run. Call it before waiting for the client that reads the results.
+    pub fn leave(&mut self) {
+        self.held = None;
+    }
+
+    /// Waits for a place. Scans get places in the order in which they asked.
+    pub async fn enter(&mut self) -> Result<(), Refusal> {
+        if self.held.is_none() {
+            let permit = Arc::clone(&self.scans).acquire_owned().await.map_err(|_| stopping(self.shard))?;
+            self.held = Some(permit);
+        }
+        Ok(())
+    }
+}
+
+/// The pending answer of a request.
 pub struct Answer<T> {
     receiver: oneshot::Receiver<Result<T, Refusal>>,
     lane: Lane,
@@ -94,11 +127,11 @@ impl<T> Future for Answer<T> {
     }
 }
 
-/// Starts a shard's thread; `open` runs on it first, and makes what the shard owns.
+/// Starts a shard's thread. `open` runs on it first and creates the state that the shard owns.
 ///
 /// # Errors
-/// What `open` says, or why there is no executor. Call `probe_io_uring` first: where io_uring is forbidden, making an
-/// executor panics.
+/// The error of `open`, or the reason why there is no executor. Call `probe_io_uring` first: without io_uring, creating
+/// an executor panics.
 pub async fn start_shard<S, R, O, Fut>(shard: ShardId, open: O) -> Result<(ShardHandle<S>, R), String>
 where
     S: Clone + 'static,
@@ -125,12 +158,15 @@ where
         inbox,
         writes: Arc::new(Semaphore::new(MAILBOX_MESSAGES_MAX)),
         scans: Arc::new(Semaphore::new(SCANS_MAX)),
+        scans_open: Arc::new(Semaphore::new(SCANS_OPEN_MAX)),
+        is_silent: AtomicBool::new(false),
         thread: Mutex::new(Some(thread)),
     };
     Ok((ShardHandle(Arc::new(mailbox)), report))
 }
 
-/// Ends the process: its memory or its disk can no longer be trusted, and others take over what they have copies of.
+/// Ends the process: its memory or disk can no longer be trusted. Other nodes take over the chunks of which they have
+/// copies.
 pub fn end_process(reason: &str) -> ! {
     error!(reason, "ending the process");
     eprintln!("meridian: {reason}");
@@ -143,7 +179,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
         self.0.shard
     }
 
-    /// Sends a request and waits for its answer. Not waiting any longer does not end the request.
+    /// Sends a request and waits for its answer. The request continues if the caller stops waiting.
     pub async fn call<T, F, Fut>(&self, lane: Lane, request: F) -> Result<T, Refusal>
     where
         T: Send + 'static,
@@ -153,26 +189,64 @@ impl<S: Clone + 'static> ShardHandle<S> {
         self.submit(lane, request).await?.await
     }
 
-    /// Sends a request; waits only for room in the mailbox.
+    /// Sends a request. Waits only for room in the mailbox, or for a place among the scans.
     ///
     /// # Errors
-    /// `Overloaded` when there is none for [`ROOM_WAIT`], `Unavailable` when the shard has stopped. Neither was applied.
+    /// `Overloaded` when there is no room for [`ROOM_WAIT`], `Unavailable` when the shard has stopped. In both cases
+    /// the request was not applied.
     pub async fn submit<T, F, Fut>(&self, lane: Lane, request: F) -> Result<Answer<T>, Refusal>
     where
         T: Send + 'static,
         F: FnOnce(S) -> Fut + Send + 'static,
         Fut: Future<Output = Result<T, Refusal>> + 'static,
     {
+        match lane {
+            Lane::Scan => {
+                let holding = |owned, place| async move {
+                    let _place = place;
+                    request(owned).await
+                };
+                self.submit_scan(holding).await
+            }
+            Lane::Write => {
+                let permit = self.room(&self.0.writes).await?;
+                self.start(lane, |owned| async move {
+                    let _permit = permit;
+                    request(owned).await
+                })
+            }
+            Lane::Control => self.start(lane, request),
+        }
+    }
+
+    /// Sends a scan once it has a place. The scan may give up its place while its results wait to be read. There is no
+    /// timeout for the place: a caller that gives up drops the future.
+    pub async fn submit_scan<T, F, Fut>(&self, scan: F) -> Result<Answer<T>, Refusal>
+    where
+        T: Send + 'static,
+        F: FnOnce(S, Place) -> Fut + Send + 'static,
+        Fut: Future<Output = Result<T, Refusal>> + 'static,
+    {
+        let open = self.room(&self.0.scans_open).await?;
+        let mut place = Place { shard: self.0.shard, scans: Arc::clone(&self.0.scans), held: None, _open: open };
+        place.enter().await?;
+        self.start(Lane::Scan, |owned| scan(owned, place))
+    }
+
+    fn start<T, F, Fut>(&self, lane: Lane, request: F) -> Result<Answer<T>, Refusal>
+    where
+        T: Send + 'static,
+        F: FnOnce(S) -> Fut + Send + 'static,
+        Fut: Future<Output = Result<T, Refusal>> + 'static,
+    {
         let shard = self.0.shard;
-        let permit = self.room(lane).await?;
         let (sender, receiver) = oneshot::channel();
         let job: Job<S> = Box::new(move |owned| {
             Box::pin(async move {
                 let _awaited = (lane == Lane::Write).then(pace::Awaited::begin);
                 let outcome = AssertUnwindSafe(async move { request(owned).await }).catch_unwind().await;
                 let answer = outcome.unwrap_or_else(|panic| Err(panicked(shard, lane, panic.as_ref())));
-                drop(permit);
-                // Nobody waits any more when the caller was canceled.
+                // The receiver is gone if the caller was canceled.
                 let _ = sender.send(answer);
             })
         });
@@ -180,17 +254,18 @@ impl<S: Clone + 'static> ShardHandle<S> {
         Ok(Answer { receiver, lane, shard })
     }
 
-    async fn room(&self, lane: Lane) -> Result<Option<OwnedSemaphorePermit>, Refusal> {
-        let room = match lane {
-            Lane::Write => &self.0.writes,
-            Lane::Scan => &self.0.scans,
-            Lane::Control => return Ok(None),
-        };
+    async fn room(&self, room: &Arc<Semaphore>) -> Result<OwnedSemaphorePermit, Refusal> {
         match tokio::time::timeout(ROOM_WAIT, Arc::clone(room).acquire_owned()).await {
-            Ok(Ok(permit)) => Ok(Some(permit)),
-            Ok(Err(_)) => Err(Refusal::Unavailable(format!("shard {} is stopping", self.0.shard))),
+            Ok(Ok(permit)) => Ok(permit),
+            Ok(Err(_)) => Err(stopping(self.0.shard)),
             Err(_) => Err(Refusal::Overloaded(format!("shard {} had no room for {ROOM_WAIT:?}", self.0.shard))),
         }
+    }
+
+    /// Whether the shard has not answered for [`HEARTBEAT_DEADLINE`].
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        self.0.is_silent.load(Ordering::Relaxed)
     }
 
     fn send(&self, message: Message<S>) -> Result<(), Refusal> {
@@ -200,7 +275,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
         })
     }
 
-    /// Drains: takes nothing new, waits for what runs, then runs `close` on the shard and ends its thread.
+    /// Refuses new requests, waits for the running ones, then runs `close` on the shard and ends its thread.
     pub async fn stop<F, Fut>(&self, patience: Duration, close: F)
     where
         F: FnOnce(S) -> Fut + Send + 'static,
@@ -208,16 +283,14 @@ impl<S: Clone + 'static> ShardHandle<S> {
     {
         let shard = self.0.shard;
         let drained = async {
-            // All permits in our hands: nothing runs, nothing waits.
+            // With all permits taken, no request runs or waits.
             let _writes = self.0.writes.acquire_many(MAILBOX_MESSAGES_MAX as u32).await;
-            let _scans = self.0.scans.acquire_many(SCANS_MAX as u32).await;
-            self.0.writes.close();
-            self.0.scans.close();
+            let _scans = self.0.scans_open.acquire_many(SCANS_OPEN_MAX as u32).await;
+            self.close_rooms();
         };
         if tokio::time::timeout(patience, drained).await.is_err() {
             info!(%shard, "requests still run; stopping all the same");
-            self.0.writes.close();
-            self.0.scans.close();
+            self.close_rooms();
         }
         let closed = self.call(Lane::Control, |owned| async {
             close(owned).await;
@@ -226,16 +299,23 @@ impl<S: Clone + 'static> ShardHandle<S> {
         if let Err(error) = closed.await {
             error!(%shard, %error, "shard did not close");
         }
-        // A shard that is gone already needs no telling.
+        // An error means that the shard's thread has already ended.
         let _ = self.send(Message::Stop);
         let thread = self.0.thread.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = thread {
-            // The thread contains its own panics and ends the process for them.
+            // The thread catches its own panics and ends the process for them, so there is nothing to handle here.
             let _ = tokio::task::spawn_blocking(move || thread.join()).await;
         }
     }
 
-    /// Asks the shard for a sign of life, over and over, until its inbox is closed. Says when there was none.
+    /// Refuses new requests from now on. A scan that gave up its place does not get another.
+    fn close_rooms(&self) {
+        for room in [&self.0.writes, &self.0.scans, &self.0.scans_open] {
+            room.close();
+        }
+    }
+
+    /// Sends heartbeats to the shard until its inbox is closed, and logs when it does not answer.
     pub async fn watch(self) {
         loop {
             tokio::time::sleep(HEARTBEAT_EVERY).await;
@@ -246,16 +326,18 @@ impl<S: Clone + 'static> ShardHandle<S> {
             let mut silent = Duration::ZERO;
             while tokio::time::timeout(HEARTBEAT_DEADLINE, &mut heartbeat).await.is_err() {
                 silent += HEARTBEAT_DEADLINE;
+                self.0.is_silent.store(true, Ordering::Relaxed);
                 error!(shard = %self.0.shard, silent_s = silent.as_secs(), "shard does not answer");
             }
             if !silent.is_zero() {
+                self.0.is_silent.store(false, Ordering::Relaxed);
                 error!(shard = %self.0.shard, silent_s = silent.as_secs(), "shard answers again");
             }
         }
     }
 }
 
-/// The thread of a shard, from its executor's start to its end.
+/// The main function of a shard's thread.
 fn run_executor<S, R, O, Fut>(
     shard: ShardId,
     open: O,
@@ -276,7 +358,7 @@ fn run_executor<S, R, O, Fut>(
     let executor = match executor {
         Ok(executor) => executor,
         Err(error) => {
-            // The starter hears of it, unless it has given up.
+            // Sending fails only if the caller of `start_shard` has given up.
             let _ = opened.send(Err(format!("could not start the executor of shard {shard}: {error}")));
             return;
         }
@@ -284,7 +366,7 @@ fn run_executor<S, R, O, Fut>(
     executor.run(async move {
         let queues = Queues::create();
         pace::begin();
-        // The whole life of the shard belongs to the write lane; what the engine spawns inherits it.
+        // The shard's main task runs in the write lane, and so do the tasks that the engine spawns.
         let life = glommio::spawn_local_into(live(open, messages, opened, queues), queues.write);
         life.expect("the queue was made above").await;
     });
@@ -301,7 +383,7 @@ impl Queues {
         let executor = glommio::executor();
         let shares = Shares::Static(1000);
         Self {
-            // What matters here is that a wake-up from outside interrupts long work; the timer is off.
+            // `Latency::Matters` lets a wake-up from another thread interrupt long work. The preempt timer is off.
             write: executor.create_task_queue(shares.clone(), Latency::Matters(pace::PREEMPT_TIMER), "write"),
             scan: executor.create_task_queue(shares, Latency::NotImportant, "scan"),
         }
@@ -326,7 +408,7 @@ async fn live<S, R, O, Fut>(
             owned
         }
         Err(error) => {
-            // The starter hears of it, unless it has given up.
+            // Sending fails only if the caller of `start_shard` has given up.
             let _ = opened.send(Err(error));
             return;
         }
@@ -341,7 +423,7 @@ async fn live<S, R, O, Fut>(
     }
 }
 
-/// The n-th of the cores that this process may use, and again from the first when there are more shards than cores.
+/// Pins shard n to the n-th core that this process may use. With more shards than cores it starts again at the first.
 fn placement(shard: ShardId) -> Placement {
     let cores = allowed_cores();
     match cores.get(usize::from(shard.0) % cores.len().max(1)) {
@@ -350,7 +432,7 @@ fn placement(shard: ShardId) -> Placement {
     }
 }
 
-/// Cores of this process's affinity mask: a container may have been given few of many.
+/// Cores of this process's affinity mask. A container may be allowed only some of the machine's cores.
 fn allowed_cores() -> Vec<usize> {
     // SAFETY: an all-zero cpu_set_t is an empty set.
     let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
@@ -370,13 +452,17 @@ pub fn core_count() -> usize {
     allowed_cores().len().max(1)
 }
 
+fn stopping(shard: ShardId) -> Refusal {
+    Refusal::Unavailable(format!("shard {shard} is stopping"))
+}
+
 fn panicked(shard: ShardId, lane: Lane, panic: &(dyn Any + Send)) -> Refusal {
     let reason = panic_message(panic);
     error!(%shard, ?lane, reason, "request panicked");
     lost(lane, format!("shard {shard} failed: {reason}"))
 }
 
-/// What a caller hears when nobody knows how far its request came.
+/// The refusal for a request that may or may not have run.
 fn lost(lane: Lane, reason: String) -> Refusal {
     match lane {
         Lane::Write => Refusal::OutcomeUnknown(reason),
@@ -466,22 +552,99 @@ mod tests {
         let handle = counter().await;
         let (release, released) = flume::bounded::<()>(0);
         let mut waiting = Vec::new();
-        for _ in 0..SCANS_MAX {
-            let released = released.clone();
-            let wait = |_| async move {
-                let _ = released.recv_async().await;
-                Ok(())
-            };
-            waiting.push(handle.submit(Lane::Scan, wait).await.unwrap());
+        for _ in 0..MAILBOX_MESSAGES_MAX {
+            waiting.push(handle.submit(Lane::Write, wait_for(&released)).await.unwrap());
         }
-        let refused = handle.call(Lane::Scan, |_| async { Ok(()) }).await;
+        let refused = handle.call(Lane::Write, |_| async { Ok(()) }).await;
         assert!(matches!(refused, Err(Refusal::Overloaded(_))), "{refused:?}");
         drop(release);
         for answer in waiting {
             answer.await.unwrap();
         }
-        assert_eq!(handle.call(Lane::Scan, |_| async { Ok(()) }).await, Ok(()));
+        assert_eq!(handle.call(Lane::Write, |_| async { Ok(()) }).await, Ok(()));
         stop(&handle).await;
+    }
+
+    type Waiting = LocalBoxFuture<'static, Result<(), Refusal>>;
+
+    /// A request that ends when the sender is dropped.
+    fn wait_for<S>(released: &flume::Receiver<()>) -> impl FnOnce(S) -> Waiting + use<S> {
+        let released = released.clone();
+        move |_| {
+            Box::pin(async move {
+                let _ = released.recv_async().await;
+                Ok(())
+            })
+        }
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_scan_without_a_place_waits_its_turn_and_is_not_refused() {
+        let handle = counter().await;
+        let (release, released) = flume::bounded::<()>(0);
+        let mut running = Vec::new();
+        for _ in 0..SCANS_MAX {
+            running.push(handle.submit(Lane::Scan, wait_for(&released)).await.unwrap());
+        }
+        let late = handle.call(Lane::Scan, |_| async { Ok(()) });
+        tokio::pin!(late);
+        assert!(tokio::time::timeout(ROOM_WAIT + Duration::from_secs(1), &mut late).await.is_err());
+        drop(release);
+        assert_eq!(late.await, Ok(()));
+        stop(&handle).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn any_number_of_scans_that_left_their_places_holds_up_nobody() {
+        let handle = counter().await;
+        let (release, released) = flume::bounded::<()>(0);
+        let mut unread = Vec::new();
+        for _ in 0..3 * SCANS_MAX {
+            let wait = wait_for(&released);
+            let scan = |count: Rc<Cell<u64>>, mut place: Place| async move {
+                place.leave();
+                wait(()).await?;
+                place.enter().await?;
+                count.set(count.get() + 1);
+                Ok(())
+            };
+            unread.push(handle.submit_scan(scan).await.unwrap());
+        }
+        assert_eq!(handle.call(Lane::Scan, |count| async move { Ok(count.get()) }).await, Ok(0));
+        drop(release);
+        for answer in unread {
+            answer.await.unwrap();
+        }
+        assert_eq!(handle.call(Lane::Scan, |count| async move { Ok(count.get()) }).await, Ok(3 * SCANS_MAX as u64));
+        stop(&handle).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_shard_that_does_not_answer_is_known_to_be_silent_until_it_does() {
+        let handle = counter().await;
+        let watching = tokio::spawn(handle.clone().watch());
+        let (release, released) = flume::bounded::<()>(0);
+        // Blocks the whole thread, as a stuck system call would.
+        let stuck = |_| async move {
+            let _ = released.recv();
+            Ok(())
+        };
+        let stuck = handle.submit(Lane::Control, stuck).await.unwrap();
+        until(|| handle.is_silent()).await;
+        drop(release);
+        stuck.await.unwrap();
+        until(|| !handle.is_silent()).await;
+        stop(&handle).await;
+        watching.await.unwrap();
+    }
+
+    async fn until(holds: impl Fn() -> bool) {
+        let waiting = async {
+            while !holds() {
+                tokio::time::sleep(Duration::from_millis(20)).await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("in time");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -1,5 +1,5 @@
-//! Whose data folder this is. The file `identity` says so, and every start writes the incarnation that it begins; the
-//! file `lock` is held while a process uses the folder.
+//! The identity of a data folder. The file `identity` names the cluster and the node that it belongs to, and counts the
+//! node's starts. The file `lock` is locked while a process uses the folder.
 //!
 //! `identity` is one record of `meridian_proto::frame`, replaced as a whole:
 //!
@@ -28,20 +28,23 @@ const IDENTITY_FILE_NEW: &str = "identity.new";
 const LOCK_FILE: &str = "lock";
 const RECORD_TYPE: u8 = 1;
 const PAYLOAD_BYTES: usize = 38;
+/// Advice for a folder that has lost its identity file.
+const REMEDY: &str =
+    "; put back a copy of the whole data folder, or, if its rows are not needed, start with an empty one";
 
-/// What a data folder says about itself.
+/// The contents of the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Identity {
     pub cluster: ClusterId,
     pub node: NodeId,
-    /// Of the process that uses the folder now.
+    /// Incarnation of the process that uses the folder now.
     pub incarnation: Incarnation,
-    /// Shards that the folder's files are spread over. Stays what it was made with: another core count does not move
-    /// chunks between shards.
+    /// Number of shards over which the folder's files are spread. It never changes: chunks do not move between shards
+    /// when the number of cores does.
     pub shards: u16,
 }
 
-/// Why a folder cannot be used. Nothing in it was touched.
+/// Why a folder cannot be used. Nothing in it was changed.
 #[derive(Debug, thiserror::Error)]
 pub enum IdentityError {
     #[error("data folder {} is in use by another process", .0.display())]
@@ -55,9 +58,9 @@ pub enum IdentityError {
         path.display()
     )]
     NewerFormat { path: PathBuf, found: u32 },
-    #[error("{} is damaged: {reason}", path.display())]
+    #[error("{} is damaged: {reason}{REMEDY}", path.display())]
     Damaged { path: PathBuf, reason: String },
-    #[error("data folder {} holds data but no file `{IDENTITY_FILE}`", .0.display())]
+    #[error("data folder {} holds data but no file `{IDENTITY_FILE}`{REMEDY}", .0.display())]
     Missing(PathBuf),
     #[error("could not {action} {}: {error}", path.display())]
     Io { action: &'static str, path: PathBuf, error: io::Error },
@@ -65,16 +68,16 @@ pub enum IdentityError {
     Full { action: &'static str, path: PathBuf },
 }
 
-/// A data folder that this process holds alone, until dropped.
+/// A data folder that is locked by this process until it is dropped.
 #[derive(Debug)]
 pub struct Folder {
     path: PathBuf,
-    // Locked; the lock ends with the process, however it ends.
+    // The operating system releases the lock when the process ends, even after a crash.
     _lock: File,
 }
 
 impl Folder {
-    /// Makes the folder if there is none, and locks it.
+    /// Creates the folder if it is missing, and locks it.
     pub fn lock(path: &Path) -> Result<Self, IdentityError> {
         fs::create_dir_all(path).map_err(io_error("create", path))?;
         let lock_path = path.join(LOCK_FILE);
@@ -92,12 +95,12 @@ impl Folder {
         &self.path
     }
 
-    /// What the folder says about itself, or `None` for a new one.
+    /// Reads the identity; `None` for a new folder.
     pub fn read(&self) -> Result<Option<Identity>, IdentityError> {
         read(&self.path)
     }
 
-    /// As [`Self::read`], and refuses a folder of another cluster or node.
+    /// Like [`Self::read`], but refuses a folder of another cluster or node.
     pub fn check(&self, cluster: ClusterId, node: NodeId) -> Result<Option<Identity>, IdentityError> {
         let Some(found) = self.read()? else { return Ok(None) };
         let path = || self.path.clone();
@@ -110,9 +113,10 @@ impl Folder {
         Ok(Some(found))
     }
 
-    /// Begins a new incarnation of `node`: refuses a folder of another one, else counts up, durably (R3).
+    /// Begins a new incarnation of `node`. Refuses a folder of another node; otherwise increments the incarnation
+    /// durably (R3).
     ///
-    /// `shards` counts for a new folder only.
+    /// `shards` is used for a new folder only.
     pub fn begin(&self, cluster: ClusterId, node: NodeId, shards: u16) -> Result<Identity, IdentityError> {
         let new = Identity { cluster, node, incarnation: Incarnation(0), shards };
         let found = self.check(cluster, node)?.unwrap_or(new);
@@ -126,12 +130,13 @@ impl Folder {
         let mut file = File::create(&new).map_err(io_error("create", &new))?;
         file.write_all(&encode(identity)).and_then(|()| file.sync_all()).map_err(io_error("write", &new))?;
         fs::rename(&new, &path).map_err(io_error("replace", &path))?;
-        // Else a power cut brings the former incarnation back, and two lives would share one.
+        // Without this sync a power cut could bring the previous incarnation back, and two processes would use the
+        // same number.
         File::open(&self.path).and_then(|folder| folder.sync_all()).map_err(io_error("sync", &self.path))
     }
 }
 
-/// What a folder says about itself, or `None` for one that is new or not there. Touches nothing.
+/// Reads the identity of a folder; `None` if the folder is new or missing. Changes nothing.
 pub fn read(folder: &Path) -> Result<Option<Identity>, IdentityError> {
     let path = folder.join(IDENTITY_FILE);
     match fs::read(&path) {
@@ -141,7 +146,7 @@ pub fn read(folder: &Path) -> Result<Option<Identity>, IdentityError> {
     }
 }
 
-/// A folder without identity is new only when it holds nothing of ours; else the file was lost.
+/// Refuses a folder that has files of ours but no identity. Its identity file was lost.
 fn check_empty(folder: &Path) -> Result<(), IdentityError> {
     let entries = match fs::read_dir(folder) {
         Ok(entries) => entries,
@@ -178,7 +183,7 @@ fn decode(path: &Path, folder: &Path, bytes: &[u8]) -> Result<Identity, Identity
     let Some((version, rest)) = record.payload.split_first_chunk::<4>() else {
         return Err(damaged("too short".to_owned()));
     };
-    // Before anything else is read: a newer release may have laid out the rest in another way.
+    // The version comes first: a newer release may have another layout after it.
     let version = u32::from_le_bytes(*version);
     if version > FORMAT_VERSION {
         return Err(IdentityError::NewerFormat { path: folder.to_owned(), found: version });

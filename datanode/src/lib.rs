@@ -1,23 +1,31 @@
 //! A data node.
 //!
-//! [`DataNode`] takes its folder (`identity`), starts a shard per core (`bridge`) and tells meta of its new incarnation;
-//! then its `service` answers: it parses a request, catches up with the catalog that the request was made under, takes
-//! office for a chunk when it is used for the first time (`office`), and hands the work to the shard that holds it. Reads
-//! run a fragment there (`scan`), and whole chunks are rewritten there (`upkeep`). A chunk that the catalog is to lose is
-//! sealed first (`seal`). `orders` reports to meta's leader and removes chunks that are no more.
+//! [`DataNode`] locks its folder (`identity`), starts a shard per core (`bridge`) and announces its new incarnation to
+//! meta. Then its `service` answers requests. It parses a request and waits for the catalog version under which the
+//! request was made. It takes office for a chunk on the chunk's first use (`office`), and passes the work to the
+//! chunk's shard. Reads run a fragment there (`scan`); maintenance rewrites whole chunks (`upkeep`). A chunk is sealed
+//! before the catalog removes it (`seal`). A dropped chunk reports its decisions before its files are
+//! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
+//! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
 //!
 //! Modules in order; each uses only those above it.
 
 pub mod bridge;
 pub mod identity;
+mod lock_calls;
+mod locks;
 mod node;
 mod office;
 mod orders;
 mod probe;
+mod renewals;
 mod request;
+mod retire;
 mod scan;
 mod seal;
 mod service;
+mod set_aside;
+mod settle;
 mod statement_error;
 mod upkeep;
 

@@ -1,4 +1,5 @@
-//! A data node's life: its folder, its shards, a new incarnation in meta, then service until it is shut down.
+//! The life of a data node: it locks its folder, starts its shards, announces its new incarnation to meta, and serves
+//! until it is shut down.
 
 use std::panic::AssertUnwindSafe;
 use std::path::PathBuf;
@@ -28,42 +29,42 @@ use crate::probe::{probe_io_uring, raise_open_files};
 use crate::scan::shard_runtime;
 use crate::service::Service;
 
-/// One try to tell meta of the new incarnation; tries follow one another until one succeeds.
+/// Timeout for one attempt to announce the new incarnation to meta. Attempts are repeated until one succeeds.
 const START_WAIT: Duration = Duration::from_secs(5);
-/// Longest wait for requests to end at shutdown.
+/// Longest wait for running requests at shutdown.
 const DRAIN_WAIT: Duration = Duration::from_secs(10);
-/// Memory of a shard's scans together, unless said.
+/// Default for the memory that all scans of a shard share.
 pub const SCAN_BYTES_MAX_DEFAULT: usize = 256 << 20;
 
-/// So many open segments of a shard are worth trying even where the process may have hardly any files.
+/// Least number of segments that a shard may keep open, however low the process's limit for open files is.
 const SEGMENTS_OPEN_MIN: usize = 64;
-/// More are bounded by the memory of their footers.
+/// Most segments that a shard may keep open. Beyond this number the memory for their footers is the limit.
 const SEGMENTS_OPEN_MAX: usize = 1 << 20;
 
-/// What a data node is started with.
+/// The configuration of a data node.
 pub struct DataNodeOptions {
     pub directory: PathBuf,
     /// `host:port` under which other nodes reach this one's service.
     pub address: String,
-    /// The user's name for it, for logs.
+    /// The name that the user gave the node, for logs.
     pub name: String,
-    /// 0: one per core. A folder that was used before keeps the number it was made with.
+    /// Number of shards; 0 for one per core. A folder that was used before keeps its number.
     pub shards: u16,
     pub cluster: Cluster,
     pub cluster_id: ClusterId,
-    /// Given by the catalog when it joined.
+    /// The id that the catalog gave the node when it joined.
     pub node: NodeId,
-    /// Rows in memory per shard before they are flushed; `None`: the engine's default.
+    /// Memory for a shard's rows that are not flushed yet; `None` for the engine's default.
     pub memtable_bytes_max: Option<usize>,
-    /// Size of a log file; `None`: the engine's default.
+    /// Size of a log file; `None` for the engine's default.
     pub wal_file_bytes: Option<usize>,
-    /// Memory for rows that a shard's scans have decoded, and as much again for what they compute.
+    /// Memory for the rows that a shard's scans have decoded. Their operators get the same amount again.
     pub scan_bytes_max: usize,
-    /// Memory of a shard's compaction and compression; `None`: the engine's default.
+    /// Memory for a shard's compaction and compression; `None` for the engine's default.
     pub rewrite_bytes_max: Option<usize>,
-    /// Memory for pages of a shard's segments; `None`: the engine's default.
+    /// Memory for cached pages of a shard's segments; `None` for the engine's default.
     pub page_cache_bytes_max: Option<usize>,
-    /// How long a write or a scan waits for memory before it is refused; `None`: the engine's default.
+    /// Longest wait of a write or a scan for memory before it is refused; `None` for the engine's default.
     pub memory_wait: Option<Duration>,
     /// Pause between heartbeats.
     pub heartbeat: Duration,
@@ -78,27 +79,27 @@ pub enum DataNodeError {
     Identity(#[from] IdentityError),
     #[error("{0}")]
     Shard(String),
-    /// The catalog does not take this node's start.
+    /// The catalog refuses this start of the node.
     #[error("the catalog refused the start of node {node}: {refusal}")]
     Refused { node: NodeId, refusal: Refusal },
 }
 
-/// A data node that serves.
+/// A running data node.
 pub struct DataNode {
     identity: Identity,
     service: Service,
-    /// For callers in this process, who hold it weakly.
+    /// The service for callers in this process. They have weak references to it.
     local: Arc<dyn LocalDataNode>,
     shards: Vec<ShardHandle<Shard>>,
     tasks: Vec<JoinHandle<()>>,
-    /// Why the node cannot go on.
+    /// The reason why the node cannot go on, once there is one.
     failed: watch::Receiver<Option<String>>,
-    // Held as long as the node lives.
+    // Keeps the folder locked as long as the node lives.
     folder: Folder,
 }
 
 impl DataNode {
-    /// Starts the node; returns when it may serve: its logs are applied and its incarnation is in the catalog.
+    /// Starts the node. Returns when it can serve: its logs are replayed and the catalog knows its incarnation.
     pub async fn start(options: DataNodeOptions) -> Result<Self, DataNodeError> {
         probe_io_uring().map_err(DataNodeError::IoUring)?;
         let folder = Folder::lock(&options.directory)?;
@@ -146,6 +147,7 @@ impl DataNode {
         let failures = Arc::new(failures);
         let mut tasks = vec![
             keep(&failures, "heartbeats", reporter.run()),
+            keep(&failures, "end of transactions", service.clone().settle_for_ever()),
             keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), office, sweep }.run()),
             tokio::spawn(watch_catalog(cluster, node, incarnation, Arc::clone(&failures))),
         ];
@@ -154,13 +156,14 @@ impl DataNode {
         Ok(Self { identity, service, local, shards, tasks, failed, folder })
     }
 
-    /// Waits until the node cannot go on, and says why: it was removed, or started elsewhere, or a part of it ended.
+    /// Waits until the node cannot go on, and returns the reason: it was removed, it was started elsewhere, or one of
+    /// its tasks ended.
     pub fn failed(&self) -> impl Future<Output = String> + use<> {
         let mut failed = self.failed.clone();
         async move {
             match failed.wait_for(Option::is_some).await.as_deref() {
                 Ok(Some(reason)) => reason.clone(),
-                // It was shut down, which is no failure.
+                // The sender is gone: the node was shut down, which is no failure.
                 _ => std::future::pending().await,
             }
         }
@@ -174,7 +177,7 @@ impl DataNode {
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// The same for callers in this process.
+    /// The service for callers in this process.
     #[must_use]
     pub fn local(&self) -> WeakDataNode {
         Arc::downgrade(&self.local)
@@ -190,17 +193,28 @@ impl DataNode {
         self.identity.incarnation
     }
 
-    /// Shards of the folder, which may be another number than was asked for.
+    /// Number of the folder's shards. It may differ from the configured number.
     #[must_use]
     pub fn shard_count(&self) -> u16 {
         self.identity.shards
+    }
+
+    /// Returns a check that names the shards that do not answer, if any.
+    pub fn trouble(&self) -> impl Fn() -> Option<String> + Send + Sync + use<> {
+        let shards = self.shards.clone();
+        move || {
+            let silent = shards.iter().filter(|shard| shard.is_silent());
+            let silent: Vec<String> = silent.map(|shard| format!("shard {}", shard.shard())).collect();
+            let verb = if silent.len() == 1 { "does" } else { "do" };
+            (!silent.is_empty()).then(|| format!("{} {verb} not answer", silent.join(", ")))
+        }
     }
 
     pub async fn status(&self) -> wire::DataNodeStatusResponse {
         self.service.status().await
     }
 
-    /// Takes nothing new, lets what runs end, closes the shards. What was acknowledged is on disk already.
+    /// Refuses new requests, waits for running ones, and closes the shards. Acknowledged writes are already on disk.
     pub async fn shutdown(self) {
         self.service.drain();
         for task in &self.tasks {
@@ -211,7 +225,7 @@ impl DataNode {
     }
 }
 
-/// Runs a part of the node that ends only with it.
+/// Runs a task that must last as long as the node. Its end is a failure of the node.
 fn keep(
     failures: &Arc<watch::Sender<Option<String>>>,
     name: &'static str,
@@ -225,7 +239,8 @@ fn keep(
     })
 }
 
-/// Notices that the cluster knows this process no more: it would answer nothing and only keep its folder.
+/// Reports a failure when the catalog no longer lists this process as the node. Such a process could serve nothing and
+/// would only keep its folder locked.
 async fn watch_catalog(
     cluster: Cluster,
     node: NodeId,
@@ -257,8 +272,8 @@ fn wanted_shards(shards: u16) -> u16 {
     }
 }
 
-/// Opens the shards and counts the start. A new folder is named first, since files without a name would be nobody's; one
-/// that is in use is counted last, so that a start that its files refuse has not touched it.
+/// Opens the shards and counts the start. A new folder gets its identity first, since files without one could not be
+/// assigned to any node. A folder in use is counted last, so that a start that fails on its files leaves it unchanged.
 async fn begin(
     folder: &Folder,
     options: &DataNodeOptions,
@@ -293,7 +308,7 @@ async fn start_shards(options: &DataNodeOptions, count: u16) -> Result<Vec<Shard
     try_join_all(started).await
 }
 
-/// A shard whose log can no longer be trusted, as after a failed sync, takes the process with it: never a retry.
+/// Ends the process when a shard's log can no longer be trusted, as after a failed sync. A sync is never retried.
 async fn end_with(handle: &ShardHandle<Shard>) -> Result<(), DataNodeError> {
     let shard = handle.shard();
     let watched = handle.submit(Lane::Control, move |owned: Shard| async move {
@@ -327,14 +342,14 @@ fn shard_options(options: &DataNodeOptions, shard: ShardId) -> ShardOptions {
     shard_options
 }
 
-/// Segments that a shard may keep open: half of the files that the process may have are left for logs and sockets.
+/// Number of segments that a shard may keep open. Half of the process's open files are left for logs and sockets.
 fn segments_open_max(files: u64, shards: u16) -> usize {
     let each = files / 2 / u64::from(shards.max(1));
     usize::try_from(each).unwrap_or(usize::MAX).clamp(SEGMENTS_OPEN_MIN, SEGMENTS_OPEN_MAX)
 }
 
-/// Tells the catalog of the new incarnation, which raises the epoch of every chunk that this node leads (R3). Waits as
-/// long as it takes: without meta nothing could be served anyway.
+/// Announces the new incarnation to the catalog, which raises the epoch of every chunk that this node leads (R3).
+/// Repeats this without a limit: without meta the node could serve nothing.
 async fn announce(options: &DataNodeOptions, identity: &Identity) -> Result<CatalogVersion, DataNodeError> {
     let command = Command::StartNode {
         start: Start::unmarked(identity.node, identity.incarnation),
@@ -346,7 +361,8 @@ async fn announce(options: &DataNodeOptions, identity: &Identity) -> Result<Cata
         let proposed = options.cluster.meta.propose(command.clone(), Instant::now() + START_WAIT).await;
         match proposed {
             Ok((_, version)) => {
-                // Nobody acts in an epoch given to an earlier incarnation: views from here on name newer ones.
+                // The view must be new enough to have the raised epochs. An epoch given to an earlier incarnation may
+                // not be used.
                 let view = options.cluster.catalog.wait_for(version, Instant::now() + START_WAIT).await;
                 match view {
                     Ok(view) => {
@@ -356,7 +372,7 @@ async fn announce(options: &DataNodeOptions, identity: &Identity) -> Result<Cata
                     Err(error) => warn!(%error, "the catalog has not arrived yet"),
                 }
             }
-            // A start may be told twice.
+            // The command is idempotent, so it can be repeated after a lost answer.
             Err(Refusal::Unavailable(reason) | Refusal::OutcomeUnknown(reason)) => {
                 warn!(reason, "the meta group does not answer yet");
             }

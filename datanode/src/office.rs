@@ -1,5 +1,5 @@
-//! Which chunks this node leads, and taking office for them (R3): a chunk is used only after its epoch was learned in
-//! this incarnation and a timestamp was asked for after that.
+//! The chunks that this node leads. Before their first use it takes office for them (R3): it learns the chunk's epoch
+//! in this incarnation, then asks for a timestamp, and opens the chunk with it.
 
 use std::collections::HashMap;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -10,7 +10,7 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use meridian_client::cluster::{CatalogView, Cluster, MetaClient};
 use meridian_engine::{ChunkSpec, Shard, SortKey};
-use meridian_proto::catalog::{Chunk, ChunkState, Table};
+use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, Ts};
 use tokio::time::Instant;
 
@@ -18,16 +18,16 @@ use crate::bridge::{Lane, ShardHandle};
 use crate::request::ChunkRef;
 use crate::seal::Gates;
 
-/// Longest wait for a view as new as a request's.
+/// Longest wait for a view as new as the one behind a request.
 const CATALOG_WAIT: Duration = Duration::from_secs(2);
-/// Longest wait for the timestamp with which office is taken. Longer than an election.
+/// Longest wait for the timestamp that taking office needs. It is longer than an election.
 const ORACLE_WAIT: Duration = Duration::from_secs(10);
 
-/// Distance above the newest timestamp seen here up to which a snapshot is taken on trust; beyond it the oracle is asked
-/// whether it can have issued it. A window of timestamps: at a thousand statements a second, a question in 17 minutes.
+/// How far a snapshot may lie above the newest timestamp seen here before the oracle is asked whether it has issued it.
+/// This is one window of timestamps: at a thousand statements a second, one question in 17 minutes.
 const SNAPSHOT_TRUST: u64 = 1_000_000;
 
-/// A chunk that this node leads by the newest view, and the shard that holds it.
+/// A chunk that this node leads by the newest view, with its table and its shard.
 #[derive(Clone)]
 pub struct Seat {
     pub chunk: Arc<Chunk>,
@@ -35,18 +35,18 @@ pub struct Seat {
     pub shard: ShardHandle<Shard>,
 }
 
-/// The chunks that this process was asked for.
+/// Takes office for chunks, and remembers for which it has.
 pub struct Office {
     node: NodeId,
     cluster: Cluster,
     oracle: Arc<Oracle>,
     shards: Vec<ShardHandle<Shard>>,
     openings: Mutex<HashMap<ChunkId, Opening>>,
-    /// What writers of a chunk pass.
+    /// The gates that writers of a chunk must pass.
     pub gates: Arc<Gates>,
 }
 
-/// The oracle, and the newest timestamp that it gave us.
+/// Client of the timestamp oracle, with the newest timestamp that it has returned.
 struct Oracle {
     meta: MetaClient,
     seen: AtomicU64,
@@ -60,7 +60,7 @@ impl Oracle {
     }
 }
 
-/// Opening a chunk, once for all who wait for it.
+/// An attempt to open a chunk, shared by all requests that wait for it.
 #[derive(Clone)]
 struct Opening {
     epoch: Epoch,
@@ -80,7 +80,7 @@ impl Office {
         &self.shards
     }
 
-    /// A view at least as new as the one that a request was made under (R2).
+    /// A view at least as new as the one behind a request (R2).
     pub async fn view(&self, version: CatalogVersion) -> Result<Arc<CatalogView>, Refusal> {
         let view = self.cluster.catalog.current();
         if view.version() >= version {
@@ -89,7 +89,8 @@ impl Office {
         self.cluster.catalog.wait_for(version, Instant::now() + CATALOG_WAIT).await
     }
 
-    /// R4: a snapshot from the future would push commit timestamps above those that statements begin at.
+    /// Refuses a snapshot that the oracle has not issued. A snapshot in the future would raise commit timestamps above
+    /// the snapshots of new statements, which would not see those commits (R4).
     pub async fn check_snapshot(&self, snapshot: Ts) -> Result<(), Refusal> {
         let trusted = self.oracle.seen.load(Ordering::Relaxed).saturating_add(SNAPSHOT_TRUST);
         if snapshot.0 <= trusted || snapshot <= self.oracle.timestamp(CATALOG_WAIT).await?.0 {
@@ -98,18 +99,20 @@ impl Office {
         Err(Refusal::Snapshot { snapshot, reason: "the oracle has not issued it".to_owned() })
     }
 
-    /// The chunk in office here, or the refusal that tells the sender to look again.
+    /// The chunk, with office taken. The refusal tells a sender with an old route to look it up again.
     pub async fn seat(&self, view: &CatalogView, reference: ChunkRef) -> Result<Seat, Refusal> {
         let seat = self.locate(view, reference).await?;
         self.take(&seat).await?;
         Ok(seat)
     }
 
-    /// The chunk as this node leads it, at the epoch that the sender knows.
+    /// The chunk, if this node leads it in the epoch that the sender names.
     pub async fn locate(&self, view: &CatalogView, reference: ChunkRef) -> Result<Seat, Refusal> {
         match view.chunk(reference.chunk) {
             Some(chunk) if chunk.epoch >= reference.epoch => self.find(view, reference),
-            // Unknown, or newer than what we know: meta is asked before anything is refused.
+            None if view.dropping(reference.chunk).is_some() => Err(Refusal::Dropping(reference.chunk)),
+            // The chunk is unknown here, or its epoch is newer than our view. The newest view decides before anything
+            // is refused.
             _ => {
                 let (_, version) = self.oracle.timestamp(CATALOG_WAIT).await?;
                 self.find(&*self.view(version).await?, reference)
@@ -120,16 +123,16 @@ impl Office {
     fn find(&self, view: &CatalogView, reference: ChunkRef) -> Result<Seat, Refusal> {
         let ChunkRef { chunk: id, epoch } = reference;
         let elsewhere = || Refusal::NotPrimary { chunk: id, known: view.version() };
+        if view.dropping(id).is_some() {
+            return Err(Refusal::Dropping(id));
+        }
         let chunk = view.chunk(id).ok_or_else(elsewhere)?;
-        // R15: what was said under an older configuration is not done under this one.
+        // R15: a request made under an older configuration of the chunk is refused under this one.
         if chunk.epoch != epoch {
             return Err(Refusal::StaleEpoch { chunk: id, asked: epoch, current: chunk.epoch });
         }
         if chunk.primary != self.node {
             return Err(elsewhere());
-        }
-        if chunk.state == ChunkState::Dropping {
-            return Err(Refusal::Dropping(id));
         }
         let table = view.table(chunk.table).ok_or_else(elsewhere)?;
         let (_, shard) = view.shard_of(chunk).ok_or_else(elsewhere)?;
@@ -137,12 +140,12 @@ impl Office {
         Ok(Seat { chunk: Arc::clone(chunk), table: Arc::clone(table), shard: shard.clone() })
     }
 
-    /// Takes office for the chunk unless that was done in this epoch, by this process, under this schema.
+    /// Takes office for the chunk, unless this process already has in this epoch and with this schema.
     pub async fn take(&self, seat: &Seat) -> Result<(), Refusal> {
         let opening = self.opening(seat);
         let outcome = opening.outcome.clone().await;
         if outcome.is_err() {
-            // The next one tries again.
+            // Forget the failed attempt, so that the next request tries again.
             let mut openings = self.openings();
             let same = |known: &Opening| known.outcome.ptr_eq(&opening.outcome);
             if openings.get(&seat.chunk.id).is_some_and(same) {
@@ -152,7 +155,7 @@ impl Office {
         outcome
     }
 
-    /// Forgets a chunk whose files were removed.
+    /// Forgets a chunk whose files were deleted.
     pub fn forget(&self, chunk: ChunkId) {
         self.openings().remove(&chunk);
         self.gates.forget(chunk);
@@ -166,7 +169,8 @@ impl Office {
         {
             return known.clone();
         }
-        // A task of its own: the request that began it may be canceled, those that joined it may not.
+        // The attempt is a task of its own: canceling the request that began it must not fail the requests that joined
+        // it.
         let task = tokio::spawn(open(Arc::clone(&self.oracle), seat.clone()));
         let outcome = async move {
             task.await.unwrap_or_else(|error| Err(Refusal::Unavailable(format!("the chunk was not opened: {error}"))))
@@ -182,7 +186,8 @@ impl Office {
 }
 
 async fn open(oracle: Arc<Oracle>, seat: Seat) -> Result<(), Refusal> {
-    // R3: asked for now that the epoch is known. Whoever read at a lower timestamp read what the former primary ordered.
+    // R3: the timestamp is asked for only after the epoch is known. Any read at a lower timestamp went through the
+    // former primary and is in order with its writes.
     let (max_read, _) = oracle.timestamp(ORACLE_WAIT).await?;
     let spec = ChunkSpec {
         chunk: seat.chunk.id,
@@ -195,7 +200,7 @@ async fn open(oracle: Arc<Oracle>, seat: Seat) -> Result<(), Refusal> {
     seat.shard.call(Lane::Write, |shard: Shard| async move { shard.open_chunk(spec).await }).await
 }
 
-/// By series, which the space key tells apart, then by time.
+/// Sort key of a table: by series, as the space key separates them, then by time.
 fn sort_key(table: &Table) -> SortKey {
     table.hypertable().map_or_else(SortKey::default, |hypertable| SortKey {
         segment_by: hypertable.space.iter().map(|dimension| dimension.column).collect(),

@@ -1,4 +1,5 @@
-//! Meta's leader and this node: heartbeats up, orders down, and the removal of chunks that are no more.
+//! The exchange with meta's leader: heartbeats go there, orders come back. Also deletes chunks that the catalog no
+//! longer lists.
 
 use std::collections::HashSet;
 use std::ffi::CString;
@@ -20,30 +21,31 @@ use tracing::{debug, info, warn};
 
 use crate::bridge::{Lane, ShardHandle};
 use crate::office::Office;
+use crate::retire::retire_dropped;
 
-/// Pause between heartbeats, unless said. Meta holds a node for dead after 2 s without one.
+/// Default pause between heartbeats. Meta counts a node as dead after 2 s without one.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
-/// A leader that notes nothing for so long is no leader any more, or cannot be reached.
+/// Silence after which a leader counts as lost or unreachable.
 const SILENCE_MIN: Duration = Duration::from_secs(2);
-/// Heartbeats that a leader leaves without an answer before another one is looked for, when they are rare.
+/// The same in heartbeats without an answer, for nodes with long pauses between heartbeats.
 const SILENCE_HEARTBEATS: u32 = 4;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
-/// Catalog changes come in bursts; copies that are no more can wait.
+/// Pause between sweeps. Catalog changes come in bursts, and deleting old copies is not urgent.
 const SWEEP_PAUSE: Duration = Duration::from_secs(5);
 const CONFIRM_WAIT: Duration = Duration::from_secs(10);
-/// Reports waiting to be sent. A newer one is worth more than a queue of old ones.
+/// Reports queued for sending. A newer report replaces a queue of old ones.
 const REPORTS_MAX: usize = 2;
 
-/// Sends heartbeats to whoever leads the meta group, for ever.
+/// Sends heartbeats to the leader of the meta group for as long as the node runs.
 pub struct Reporter {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub cluster_id: ClusterId,
     pub cluster: Cluster,
     pub heartbeat: Duration,
-    /// The data folder, for the figures of its disk.
+    /// The data folder, for its disk's figures.
     pub directory: PathBuf,
-    /// Told when meta orders something to be removed.
+    /// Notified when meta orders a chunk to be removed.
     pub sweep: Arc<Notify>,
 }
 
@@ -60,10 +62,10 @@ impl Reporter {
         }
     }
 
-    /// Reports to one member until it no longer answers.
+    /// Sends reports to one member until it stops answering.
     async fn report_to(&self, address: &str) -> Result<(), Status> {
         let (sender, receiver) = mpsc::channel(REPORTS_MAX);
-        // The first one goes out with the call: a server may wait for it before it answers at all.
+        // The first report is sent with the call: a server may answer only after it has received one.
         let _ = sender.try_send(self.report());
         let mut client = self.cluster.meta.client(address);
         let call = client.report(ReceiverStream::new(receiver));
@@ -86,7 +88,7 @@ impl Reporter {
                     if heard.elapsed() > silence_max {
                         return Err(Status::deadline_exceeded("no sign of life"));
                     }
-                    // A full queue holds one that is as good.
+                    // If the queue is full, the report in it will do.
                     let _ = sender.try_send(self.report());
                 }
             }
@@ -95,7 +97,7 @@ impl Reporter {
 
     fn obey(&self, order: &wire::NodeOrder) {
         match order.order {
-            // R15: an order only makes us look; what is removed, a confirmed read decides.
+            // R15: an order only starts a sweep. The sweep deletes only what a confirmed view no longer lists.
             Some(wire::node_order::Order::RemoveChunk(chunk)) => {
                 debug!(chunk, version = order.catalog_version, "asked to remove a chunk");
                 self.sweep.notify_one();
@@ -142,13 +144,13 @@ fn disk_figures(directory: &Path) -> io::Result<DiskFigures> {
     }
     let block = figures.f_frsize;
     Ok(DiskFigures {
-        // What an ordinary user may still use.
+        // The space that a process without root rights can use.
         free_bytes: figures.f_bavail.saturating_mul(block),
         used_bytes: figures.f_blocks.saturating_sub(figures.f_bfree).saturating_mul(block),
     })
 }
 
-/// Removes copies that the catalog lists no more.
+/// Deletes copies of chunks that the catalog no longer lists.
 pub struct Sweeper {
     pub node: NodeId,
     pub cluster: Cluster,
@@ -157,14 +159,18 @@ pub struct Sweeper {
 }
 
 impl Sweeper {
-    /// Sweeps at the start, and after each change of the catalog, for ever.
+    /// Sweeps at the start and after each change of the catalog, for as long as the node runs.
     pub async fn run(self) {
         let mut views = self.cluster.catalog.subscribe();
         loop {
-            if let Err(error) = self.sweep_once().await {
+            let is_rest = self.sweep_once().await.unwrap_or_else(|error| {
                 warn!(%error, "chunks that are no more were not removed; trying again later");
-            }
+                true
+            });
             tokio::time::sleep(SWEEP_PAUSE).await;
+            if is_rest {
+                continue;
+            }
             tokio::select! {
                 changed = views.changed() => if changed.is_err() { return },
                 () = self.sweep.notified() => {}
@@ -172,7 +178,10 @@ impl Sweeper {
         }
     }
 
-    async fn sweep_once(&self) -> Result<(), Refusal> {
+    /// One sweep. Returns true when some work is left and must be retried.
+    async fn sweep_once(&self) -> Result<bool, Refusal> {
+        let view = self.cluster.catalog.current();
+        let is_rest = retire_dropped(self.node, &self.cluster, &self.office, &view).await?;
         let view = self.cluster.catalog.current();
         let mut gone = Vec::new();
         for shard in self.office.shards() {
@@ -180,10 +189,10 @@ impl Sweeper {
             gone.extend(chunks.into_iter().filter(|chunk| !self.is_listed(&view, *chunk)).map(|chunk| (shard, chunk)));
         }
         if gone.is_empty() {
-            return Ok(());
+            return Ok(is_rest);
         }
-        // R15: our view may be behind that under which a chunk came to be here. The chunks were listed before this
-        // version was confirmed, so that it knows them if anybody does.
+        // R15: our view may be older than the one under which a chunk was created here. The chunks were listed before
+        // this version was confirmed, so a view of this version knows them all.
         let deadline = Instant::now() + CONFIRM_WAIT;
         let (_, version) = self.cluster.meta.timestamp(deadline).await?;
         let view = self.cluster.catalog.wait_for(version, deadline).await?;
@@ -192,11 +201,12 @@ impl Sweeper {
                 self.remove(shard, chunk).await?;
             }
         }
-        Ok(())
+        Ok(is_rest)
     }
 
     fn is_listed(&self, view: &CatalogView, chunk: ChunkId) -> bool {
-        view.chunk(chunk).is_some_and(|chunk| has_copy(chunk, self.node))
+        let known = view.chunk(chunk).or_else(|| view.dropping(chunk));
+        known.is_some_and(|chunk| has_copy(chunk, self.node))
     }
 
     async fn remove(&self, shard: &ShardHandle<Shard>, chunk: ChunkId) -> Result<(), Refusal> {
@@ -211,7 +221,7 @@ fn has_copy(chunk: &Chunk, node: NodeId) -> bool {
     chunk.in_sync.contains(&node) || chunk.followers.contains(&node)
 }
 
-/// Shards and chunks of a view that lie on `node`, for the log at start.
+/// Number of chunks of which `node` has a copy, for the log at start.
 #[must_use]
 pub fn copies_on(view: &CatalogView, node: NodeId) -> usize {
     view.chunks().filter(|chunk| has_copy(chunk, node)).map(|chunk| chunk.id).collect::<HashSet<_>>().len()

@@ -1,9 +1,9 @@
-//! Whether this machine lets us use io_uring. Asked before glommio is touched, which panics where the answer is no.
+//! Checks whether this machine allows io_uring. It runs before glommio, which panics without io_uring.
 
 use std::fs;
 use std::io;
 
-/// Entries of the ring that is made to see whether one can be made.
+/// Entries of the ring that is created as a test.
 const PROBE_ENTRIES: libc::c_uint = 4;
 /// `struct io_uring_params` is 120 bytes; the kernel fills it in.
 const PARAMS_BYTES: usize = 120;
@@ -12,12 +12,12 @@ const REGISTER_PROBE: libc::c_uint = 8;
 /// `struct io_uring_probe` with room for 256 operations: 16 + 256 x 8 bytes.
 const PROBE_BYTES: usize = 16 + 256 * 8;
 const PROBE_OPERATIONS: libc::c_uint = 256;
-/// Open files, when the limit cannot be read: what Linux allows unless told otherwise.
+/// Assumed limit of open files when it cannot be read: the default of Linux.
 const OPEN_FILES_UNKNOWN: u64 = 1024;
-/// Locked memory that an executor asks for at least (glommio checks it against the soft limit).
+/// Least locked memory that an executor needs. glommio checks it against the soft limit.
 const MEMLOCK_BYTES_MIN: libc::rlim_t = 512 << 10;
 
-/// Asks the kernel for a ring and for enough locked memory.
+/// Creates a ring as a test and checks the limit of locked memory.
 ///
 /// # Errors
 /// One line that says what to change.
@@ -46,7 +46,7 @@ fn probe_ring() -> io::Result<()> {
     outcome
 }
 
-/// `disabled` is what `kernel.io_uring_disabled` says, where the kernel has it.
+/// Explains a failed test. `disabled`: the value of `kernel.io_uring_disabled`, if the kernel has that setting.
 fn explain(error: &io::Error, disabled: Option<&str>) -> String {
     let advice = match (error.raw_os_error(), disabled) {
         (Some(libc::EPERM), Some(value @ ("1" | "2"))) => {
@@ -83,7 +83,7 @@ fn probe_memlock() -> Result<(), String> {
         return Ok(());
     }
     let found = limit.rlim_cur >> 10;
-    // Up to the hard limit we may raise it ourselves.
+    // A process may raise its soft limit up to the hard limit.
     limit.rlim_cur = limit.rlim_max;
     // SAFETY: the kernel reads one rlimit, which we own.
     if limit.rlim_max >= MEMLOCK_BYTES_MIN && unsafe { libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const limit) } == 0 {
@@ -96,7 +96,7 @@ fn probe_memlock() -> Result<(), String> {
     ))
 }
 
-/// How many files this process may have open. Raises its limit as far as it may itself.
+/// The number of files that this process may have open. Raises the soft limit to the hard limit first.
 pub fn raise_open_files() -> u64 {
     let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
     // SAFETY: the kernel writes one rlimit, which we own.
@@ -115,7 +115,7 @@ mod tests {
 
     #[test]
     fn this_machine_is_probed_without_harm() {
-        // Either answer is right; a machine that runs the other tests says yes.
+        // The other tests need io_uring, so it must be available here.
         assert_eq!(probe_io_uring(), Ok(()));
     }
 

@@ -1,10 +1,11 @@
-//! Requests as they are inside: parsed from the wire once, at the edge.
+//! Requests in their internal form. They are parsed from the wire once, at the edge.
 
 use std::sync::Arc;
+use std::time::Duration;
 
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_client::cluster::{Maintenance, PlanObject};
-use meridian_engine::WriteMode;
+use meridian_engine::{DeletedRows, Settled, WriteMode};
 use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, leaf_of};
 use meridian_proto::convert::ConvertError;
 use meridian_proto::{
@@ -12,7 +13,10 @@ use meridian_proto::{
     WIRE_VERSION, wire,
 };
 
-/// A chunk by its configuration, as the sender knows it.
+use crate::lock_calls::SeenRows;
+use crate::locks::Wanted;
+
+/// A chunk with its epoch, as the sender knows them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ChunkRef {
     pub chunk: ChunkId,
@@ -23,13 +27,32 @@ pub struct WriteCall {
     pub version: CatalogVersion,
     pub chunk: ChunkRef,
     pub transaction: TransactionId,
-    pub low_water: Sequence,
+    pub settled: Settled,
     pub piece: u32,
     pub command: CommandId,
     pub snapshot: Ts,
     pub schema_version: SchemaVersion,
     pub mode: WriteMode,
     pub rows: bytes::Bytes,
+    pub deleted: Option<Arc<DeletedRows>>,
+}
+
+pub struct LockCall {
+    pub version: CatalogVersion,
+    pub chunk: ChunkRef,
+    pub transaction: TransactionId,
+    pub wanted: Wanted,
+    pub has_locks: bool,
+    pub wait: Duration,
+    /// Rows that must be unchanged since this snapshot.
+    pub rows: Option<SeenRows>,
+}
+
+pub struct UndoCall {
+    pub version: CatalogVersion,
+    pub chunk: ChunkRef,
+    pub transaction: TransactionId,
+    pub from: CommandId,
 }
 
 pub struct DecideCall {
@@ -75,12 +98,12 @@ pub struct ChunkSizesCall {
 pub struct ScanCall {
     pub version: CatalogVersion,
     pub snapshot: Ts,
-    /// Stages of this transaction's commands below this one are shown.
+    /// Shows the scan its own transaction's stages, from commands below this one.
     pub own: Option<(TransactionId, CommandId)>,
     pub shard: ShardId,
-    /// At least one.
+    /// Chunks to read, at least one.
     pub chunks: Vec<ChunkRef>,
-    /// Allowed, and over a chunk scan.
+    /// The plan: allowed operators over one chunk scan.
     pub plan: Arc<dyn ExecutionPlan>,
     pub query: u64,
 }
@@ -98,13 +121,47 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             version: CatalogVersion(wire.catalog_version),
             chunk: chunk_ref(wire.chunk)?,
             transaction: transaction(wire.transaction)?,
-            low_water: Sequence(wire.low_water),
+            settled: Settled { below: Sequence(wire.low_water), open: wire.open.into_iter().map(Sequence).collect() },
             piece: wire.piece,
             command: CommandId(wire.command),
             snapshot: Ts(wire.snapshot),
             schema_version: SchemaVersion(wire.schema_version),
             mode,
             rows: wire.rows,
+            deleted: wire.deleted.map(deleted_rows).transpose()?,
+        })
+    }
+}
+
+impl TryFrom<wire::LockRequest> for LockCall {
+    type Error = Refusal;
+
+    fn try_from(wire: wire::LockRequest) -> Result<Self, Refusal> {
+        check_wire_version(wire.wire_version)?;
+        let snapshot = Ts(wire.snapshot);
+        let rows = wire.rows.map(|rows| deleted_rows(rows).map(|rows| (rows, snapshot))).transpose()?;
+        Ok(Self {
+            version: CatalogVersion(wire.catalog_version),
+            chunk: chunk_ref(wire.chunk)?,
+            transaction: transaction(wire.transaction)?,
+            wanted: Wanted { exclusive: hashes(&wire.exclusive)?, shared: hashes(&wire.shared)?, all: wire.all },
+            has_locks: wire.has_locks,
+            wait: Duration::from_millis(wire.wait_ms.into()),
+            rows,
+        })
+    }
+}
+
+impl TryFrom<wire::UndoRequest> for UndoCall {
+    type Error = Refusal;
+
+    fn try_from(wire: wire::UndoRequest) -> Result<Self, Refusal> {
+        check_wire_version(wire.wire_version)?;
+        Ok(Self {
+            version: CatalogVersion(wire.catalog_version),
+            chunk: chunk_ref(wire.chunk)?,
+            transaction: transaction(wire.transaction)?,
+            from: CommandId(wire.from),
         })
     }
 }
@@ -198,7 +255,7 @@ impl TryFrom<wire::ScanRequest> for ScanCall {
 }
 
 impl ScanCall {
-    /// A request, and its plan as an object.
+    /// Parses a request whose plan is passed as an object.
     pub fn of_object(wire: wire::ScanRequest, plan: &PlanObject) -> Result<Self, Refusal> {
         let plan = plan.downcast_ref::<SharedFragment>().map(|shared| Arc::clone(shared.plan()));
         Self::new(wire, plan.ok_or_else(|| Refusal::Protocol("a plan of another kind".to_owned())))
@@ -234,7 +291,27 @@ impl ScanCall {
     }
 }
 
-fn check_wire_version(version: u32) -> Result<(), Refusal> {
+fn deleted_rows(wire: wire::DeletedRows) -> Result<Arc<DeletedRows>, Refusal> {
+    let (hashes, rest) = wire.hashes.as_chunks::<16>();
+    if !rest.is_empty() {
+        return protocol("a part of a row's hash");
+    }
+    let mut hashes: Vec<u128> = hashes.iter().map(|hash| u128::from_le_bytes(*hash)).collect();
+    hashes.sort_unstable();
+    hashes.dedup();
+    let time = wire.time_min.zip(wire.time_max);
+    Ok(Arc::new(DeletedRows { time, hashes: (!wire.all).then_some(hashes) }))
+}
+
+fn hashes(bytes: &[u8]) -> Result<Vec<u64>, Refusal> {
+    let (hashes, rest) = bytes.as_chunks::<8>();
+    if !rest.is_empty() {
+        return protocol("a part of a hash to be locked");
+    }
+    Ok(hashes.iter().map(|hash| u64::from_le_bytes(*hash)).collect())
+}
+
+pub fn check_wire_version(version: u32) -> Result<(), Refusal> {
     if version == WIRE_VERSION {
         return Ok(());
     }
@@ -246,7 +323,7 @@ fn chunk_ref(wire: Option<wire::ChunkRef>) -> Result<ChunkRef, Refusal> {
     Ok(ChunkRef { chunk: ChunkId(wire.chunk), epoch: Epoch(wire.epoch) })
 }
 
-fn transaction(wire: Option<wire::Transaction>) -> Result<TransactionId, Refusal> {
+pub fn transaction(wire: Option<wire::Transaction>) -> Result<TransactionId, Refusal> {
     let wire = required(wire, "a message without transaction")?;
     TransactionId::try_from(wire).map_err(|error: ConvertError| error.into())
 }

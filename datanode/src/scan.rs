@@ -1,5 +1,6 @@
-//! A scan on its shard: the fragment runs as one task of the scan queue, its leaf reads the request's chunks one after
-//! another as its plan wants them, or all together where it wants them sorted, and result batches leave through a small bounded channel. Whoever drops the other end ends it all.
+//! A scan on its shard. The fragment runs as one task of the scan queue. Its leaf reads the chunks one after another,
+//! or merges them if the plan wants sorted rows. Result batches leave through a small bounded channel; dropping its
+//! receiver ends the scan. While the channel is full, the scan gives up its place among the running scans.
 
 use std::cell::RefCell;
 use std::cmp::Reverse;
@@ -26,8 +27,8 @@ use futures::future::{Either, select, try_join_all};
 use meridian_engine::pace::breathe_reading;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::{
-    Answered, BucketSearch, Ends, Fact, Facts, GroupMemory, Scan, ScanStatistics, ScanStream, Series, SeriesPredicate,
-    SeriesSearch, Shard, SortColumn, SortedScan, Value, Want,
+    Answered, BucketSearch, Ends, Fact, Facts, GroupMemory, Scan, ScanMemory, ScanStatistics, ScanStream, Series,
+    SeriesPredicate, SeriesSearch, Shard, SortColumn, SortedScan, Value, Want,
 };
 use meridian_fragment::{
     Bound, BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, TopRows, any_of, key_predicate,
@@ -35,46 +36,52 @@ use meridian_fragment::{
 };
 use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, TransactionId, Ts};
 
+use crate::bridge::Place;
 use crate::request::ChunkRef;
 use crate::statement_error::refusal_of;
 
-/// Batches between a leaf and the plan above it. One is read while one is computed on.
+/// Batches in flight between a leaf and the plan above it: one is read while another is processed.
 const LEAF_BATCHES_MAX: usize = 1;
-/// Batches between a shard and the stream that sends them. 8192 rows x 100 bytes x 4 = 3.2 MiB.
+/// Batches in flight between a shard and the stream that sends them. 8192 rows x 100 bytes x 4 = 3.2 MiB.
 pub const RESULT_BATCHES_MAX: usize = 4;
-/// A top-N holds the batches that its rows came in, up to twenty times as many rows as a batch of its plan has.
+/// Rows per batch below a top-N. It keeps whole batches for the rows that it wants, up to 20 times as many rows as a
+/// batch has. Small batches bound that memory.
 const TOP_BATCH_ROWS: usize = 1024;
-/// Texts and bytes of one batch between a leaf and the plan above it, about.
+/// Approximate size of the texts and bytes in one batch between a leaf and the plan above it.
 const PIECE_BYTES: usize = 512 << 10;
-/// What a partial aggregate gets whatever others hold: some pieces, before it hands on what it has.
+/// Memory that a partial aggregate gets in any case. It suffices for some pieces before the aggregate must emit its
+/// groups early.
 const OPERATOR_BYTES_MIN: usize = 4 * PIECE_BYTES;
-/// So many rows are kept to be given with the answer, so that few rows wake their receiver once.
+/// The error for a scan that is ended because its client does not read.
+const UNREAD: &str = "too many results of a shard wait for clients that do not read them";
+/// Most rows that are kept back and returned with the answer. A short result then wakes its receiver only once.
 const KEPT_ROWS_MAX: usize = 512;
 
-/// A scan whose questions are all answered.
+/// A scan for which the outcomes of all foreign stages are known.
 pub struct ScanWork {
     pub plan: Arc<dyn ExecutionPlan>,
     pub chunks: Vec<ChunkRead>,
     pub snapshot: Ts,
     pub own: Option<(TransactionId, CommandId)>,
-    /// Of the shard: its memory pool bounds all scans together.
+    /// Runtime of the shard. Its memory pool limits all scans together.
     pub runtime: Arc<RuntimeEnv>,
 }
 
-/// One chunk of a scan, with the outcomes that were learned for it.
+/// One chunk of a scan, with the transaction outcomes that were learned for it.
 pub struct ChunkRead {
     pub chunk: ChunkId,
     pub epoch: Epoch,
     pub resolved: Vec<(TransactionId, Ts)>,
 }
 
-/// Foreign stages of a chunk whose outcome a reader must ask for: transaction and holder.
+/// Stages of other transactions in a chunk, whose outcome a reader must ask for: transaction and holder.
 pub struct Undecided {
     pub chunk: ChunkRef,
     pub stages: Vec<(TransactionId, ChunkId)>,
 }
 
-/// What the scans of one shard share. Never spills: that would need tokio, and the gateway can.
+/// The DataFusion runtime that all scans of a shard share. It never spills: that would need tokio, and the gateway can
+/// spill instead.
 pub fn shard_runtime(memory_bytes_max: usize) -> Result<Arc<RuntimeEnv>, Refusal> {
     RuntimeEnvBuilder::new()
         .with_memory_pool(Arc::new(OperatorPool::new(memory_bytes_max, OPERATOR_BYTES_MIN)))
@@ -83,10 +90,10 @@ pub fn shard_runtime(memory_bytes_max: usize) -> Result<Arc<RuntimeEnv>, Refusal
         .map_err(|error| refusal_of(&error))
 }
 
-/// Begins to read all chunks at the snapshot. Runs on the shard.
+/// Begins a read of all chunks at the snapshot. Runs on the shard.
 pub async fn begin_reads(shard: Shard, chunks: Vec<ChunkRef>, snapshot: Ts) -> Result<Vec<Undecided>, Refusal> {
-    // R4: max_read is raised in all of them before the first row of any is read. R5: pending records are waited for,
-    // those of all chunks together, since one group commit brings them.
+    // R4: `max_read` is raised in all chunks before the first row of any is read. R5: the read waits for pending
+    // records, for all chunks together, since one group commit writes them.
     let begun = chunks.into_iter().map(|chunk| {
         let shard = shard.clone();
         async move {
@@ -97,26 +104,28 @@ pub async fn begin_reads(shard: Shard, chunks: Vec<ChunkRef>, snapshot: Ts) -> R
     try_join_all(begun).await
 }
 
-/// A scan that came to its end.
+/// The result of a completed scan.
 pub struct Finished {
     pub statistics: ScanStatistics,
-    /// Rows that were not sent.
+    /// The last rows, which were not sent through the channel.
     pub rest: Vec<RecordBatch>,
-    /// The receiver is woken by the answer alone, not by the end of the channel before it.
+    /// Keeps the channel open. Otherwise the receiver would wake twice: for the end of the channel, and for this
+    /// answer.
     _results: flume::Sender<RecordBatch>,
 }
 
-/// How a scan that was begun went on.
+/// The outcome of a visit to the shard.
 pub enum Ran {
     Done(Finished),
-    /// Nothing was read: there are stages of others whose outcome must be asked for first.
+    /// Nothing was read: the reader must first ask for the outcomes of these stages.
     Undecided(Vec<Undecided>),
 }
 
-/// Begins to read all chunks of a scan and, when no outcome must be asked for, runs it to its end, in one visit. Runs on
-/// the shard.
+/// Begins a read of all chunks and, if no outcome must be asked for, runs the scan to its end. This saves a second
+/// visit to the shard. Runs on the shard.
 pub async fn begin_and_run(
     shard: Shard,
+    place: Place,
     work: ScanWork,
     chunks: Vec<ChunkRef>,
     results: flume::Sender<RecordBatch>,
@@ -129,14 +138,19 @@ pub async fn begin_and_run(
     let read =
         |begun: Undecided| ChunkRead { chunk: begun.chunk.chunk, epoch: begun.chunk.epoch, resolved: Vec::new() };
     let work = ScanWork { chunks: begun.into_iter().map(read).collect(), ..work };
-    run_scan(shard, work, results).await
+    run_scan(shard, place, work, results).await
 }
 
 /// Runs a scan to its end. Runs on the shard.
 ///
 /// # Errors
-/// `Canceled` when nobody takes the results any more.
-pub async fn run_scan(shard: Shard, work: ScanWork, results: flume::Sender<RecordBatch>) -> Result<Ran, Refusal> {
+/// `Canceled` when the receiver is gone; `Memory` when too many results wait for clients that do not read.
+pub async fn run_scan(
+    shard: Shard,
+    place: Place,
+    work: ScanWork,
+    results: flume::Sender<RecordBatch>,
+) -> Result<Ran, Refusal> {
     if leaf_of(&work.plan).is_none() {
         return Err(Refusal::Protocol("no chunk scan".to_owned()));
     }
@@ -148,8 +162,10 @@ pub async fn run_scan(shard: Shard, work: ScanWork, results: flume::Sender<Recor
 
     let statistics = RefCell::new(ScanStatistics::default());
     let group_memory = Rc::new(MemoryConsumer::new("groups").register(&work.runtime.memory_pool));
+    let memory = shard.scan_memory();
     let reader = LeafReader {
         shard: &shard,
+        memory: Rc::clone(&memory),
         work: &work,
         results: &results,
         statistics: &statistics,
@@ -157,25 +173,27 @@ pub async fn run_scan(shard: Shard, work: ScanWork, results: flume::Sender<Recor
         group_memory: Rc::clone(&group_memory),
     };
     let reading = pin!(reader.serve(opened));
-    // Among those that hand on what they have: a client that does not read must not take what the others have for sure.
+    // Registered as able to spill, although it only sends: a client that stops reading must not use up the memory that
+    // is guaranteed to other operators.
     let sent_memory = MemoryConsumer::new("results").with_can_spill(true).register(&work.runtime.memory_pool);
-    let sending = pin!(send_results(stream, &results, sent_memory));
-    // The plan may end before its leaf does (LIMIT); what is left is not read.
+    let outlet = Outlet { place, memory, results: &results };
+    let sending = pin!(send_results(stream, outlet, sent_memory));
+    // The plan may end before its leaf, as with LIMIT. The remaining rows are not read.
     let (rows_returned, rest) = match select(sending, reading).await {
         Either::Left((sent, _)) => sent?,
         Either::Right(((), sending)) => sending.await?,
     };
-    // Groups were in memory until now.
+    // The groups were in memory until here, since they are sent last.
     drop(group_memory);
     let statistics = ScanStatistics { rows_returned, ..*statistics.borrow() };
     Ok(Ran::Done(Finished { statistics, rest, _results: results.clone() }))
 }
 
-/// Sends all rows but the last few. Returns how many there were, and those. An aggregate hands out all its groups as slices
-/// of one batch: what it held before is counted in `memory` until they are sent.
+/// Sends all rows except the last few. Returns the number of all rows, and the rows not sent. An aggregate returns all
+/// its groups as slices of one batch. Their memory is counted in `memory` until they are sent.
 async fn send_results(
     mut stream: SendableRecordBatchStream,
-    results: &flume::Sender<RecordBatch>,
+    mut outlet: Outlet<'_>,
     memory: MemoryReservation,
 ) -> Result<(u64, Vec<RecordBatch>), Refusal> {
     let (mut rows, mut kept) = (0, Vec::new());
@@ -183,13 +201,14 @@ async fn send_results(
         let batch = batch.map_err(|error| refusal_of(&error))?;
         if batch.num_rows() > 0 {
             rows += batch.num_rows() as u64;
-            // Not asked for: it is there already, and the others have a lesser share.
+            // `resize` cannot fail, unlike `try_resize`: the batch is already in memory. Counting it lowers the share
+            // of other operators.
             memory.resize(batch.get_array_memory_size());
             kept.push(batch);
         }
         if kept.iter().map(RecordBatch::num_rows).sum::<usize>() > KEPT_ROWS_MAX {
             for batch in kept.drain(..) {
-                results.send_async(batch).await.map_err(|_| Refusal::Canceled)?;
+                outlet.send(batch).await?;
             }
         }
         breathe_reading().await;
@@ -197,15 +216,44 @@ async fn send_results(
     Ok((rows, kept))
 }
 
-/// The source that a leaf finds in its context. It may travel; the rows are read by the shard's own task.
+/// The way by which results leave the shard.
+struct Outlet<'a> {
+    place: Place,
+    memory: Rc<ScanMemory>,
+    results: &'a flume::Sender<RecordBatch>,
+}
+
+impl Outlet<'_> {
+    async fn send(&mut self, batch: RecordBatch) -> Result<(), Refusal> {
+        match self.results.try_send(batch) {
+            Ok(()) => Ok(()),
+            Err(flume::TrySendError::Disconnected(_)) => Err(Refusal::Canceled),
+            Err(flume::TrySendError::Full(batch)) => self.wait_for_reader(batch).await,
+        }
+    }
+
+    /// Sends a batch as soon as the client makes room for it. Meanwhile other scans run.
+    async fn wait_for_reader(&mut self, batch: RecordBatch) -> Result<(), Refusal> {
+        self.place.leave();
+        let unread = self.memory.begin_unread((RESULT_BATCHES_MAX + 1) * row_bytes(&batch));
+        match select(self.results.send_async(batch), pin!(unread.given_up())).await {
+            Either::Left((sent, _)) => sent.map_err(|_| Refusal::Canceled)?,
+            Either::Right(_) => return Err(Refusal::Memory(UNREAD.to_owned())),
+        }
+        self.place.enter().await
+    }
+}
+
+/// The source that a leaf finds in its task context. It must be `Send`, so it only passes requests on; the shard's own
+/// task reads the rows.
 struct ChunkRows {
     opens: flume::Sender<Open>,
-    /// Of the rows that were left out.
+    /// Answers from metadata, for the rows that were not read.
     facts: Mutex<Option<Vec<ScalarValue>>>,
     groups: Mutex<Option<BucketStates>>,
 }
 
-/// A leaf that wants rows.
+/// A leaf's request for rows.
 struct Open {
     projection: Vec<usize>,
     bounds: Vec<Bound>,
@@ -244,6 +292,7 @@ impl ChunkSource for ChunkRows {
 
 struct LeafReader<'a> {
     shard: &'a Shard,
+    memory: Rc<ScanMemory>,
     work: &'a ScanWork,
     results: &'a flume::Sender<RecordBatch>,
     statistics: &'a RefCell<ScanStatistics>,
@@ -251,7 +300,7 @@ struct LeafReader<'a> {
     group_memory: Rc<MemoryReservation>,
 }
 
-/// Nobody wants more rows.
+/// The plan wants no more rows.
 struct Enough;
 
 impl LeafReader<'_> {
@@ -262,20 +311,21 @@ impl LeafReader<'_> {
         if let meridian_fragment::Want::Sorted(order) = &open.want {
             return self.serve_sorted(order, bounds, any_of, &open).await;
         }
-        // A bound that the engine cannot be told would be missing from a predicate that it must know whole.
+        // If a bound cannot be expressed for the engine, the predicate is incomplete there. The other ways of reading
+        // need all of it, so plain rows are read.
         let want = if bounds.len() == open.bounds.len() { self.engine_want(&open) } else { Want::default() };
         let mut facts = if let Want::Facts(facts) = &want { Some(Facts::new(facts.clone())) } else { None };
         let top = top_rows(&self.work.plan);
         for chunk in self.chunks_for(&want, top.as_ref()) {
             let mut bounds = bounds.clone();
             if let Some(top) = &top {
-                // What was handed over tells what is still wanted.
+                // The plan first processes the rows that it got. Then it knows a tighter bound.
                 give_turn().await;
                 bounds.extend(top.bound().as_ref().and_then(engine_bound));
             }
             let scan = self.scan_of(chunk, &bounds, &any_of, &open);
             let read = match self.shard.scan_for(scan, want.clone()) {
-                Ok(stream) => self.read_chunk(stream, &open).await,
+                Ok(stream) => self.read_chunk(stream.counted_in(&self.memory), &open).await,
                 Err(refusal) => self.hand_over(&open, Err(refusal)).await.map(|()| None),
             };
             match (read, &mut facts) {
@@ -284,18 +334,18 @@ impl LeafReader<'_> {
                 (Err(Enough), _) => return,
             }
         }
-        // Before the rows end, which is when they are asked for.
+        // The plan takes the groups when the rows end, so they must be there before.
         if let Want::Buckets(search) = &want
             && let Err(error) = self.hand_over_groups(search, &open)
         {
-            // Nobody waits for more rows when this cannot be sent.
+            // Sending fails only if the plan wants no more rows.
             drop(open.rows.send_async(Err(error)).await);
             return;
         }
         let answered = facts.filter(|facts| facts.pieces() > 0).map(|facts| answers(&facts, &open));
         match answered.transpose() {
             Ok(answers) => *self.source.facts.lock().unwrap_or_else(PoisonError::into_inner) = answers,
-            // Nobody waits for more rows when this cannot be sent.
+            // Sending fails only if the plan wants no more rows.
             Err(error) => drop(open.rows.send_async(Err(error)).await),
         }
     }
@@ -320,7 +370,7 @@ impl LeafReader<'_> {
         }
     }
 
-    /// All chunks at once, since each of them may have what comes next.
+    /// Reads all chunks at once, since the next row in order may come from any of them.
     async fn serve_sorted(
         &self,
         order: &[meridian_fragment::SortColumn],
@@ -333,8 +383,8 @@ impl LeafReader<'_> {
         let order = order.iter().map(engine_sort).collect();
         let scan = SortedScan { scans, order, predicates: Rc::new(predicates) };
         let mut stream = match self.shard.scan_sorted(scan) {
-            Ok(stream) => stream,
-            // Nobody waits for more rows when this cannot be sent.
+            Ok(stream) => stream.counted_in(&self.memory),
+            // Sending fails only if the plan wants no more rows.
             Err(refusal) => return drop(self.hand_over(open, Err(refusal)).await),
         };
         while let Some(batch) = stream.next().await {
@@ -343,14 +393,14 @@ impl LeafReader<'_> {
                 return;
             }
             breathe_reading().await;
-            // These rows may be all that the plan wanted.
+            // Lets the plan run: these rows may be all that it wants.
             give_turn().await;
         }
         *self.statistics.borrow_mut() = stream.statistics();
     }
 
-    /// The chunks in the order in which they are read best: last points and last rows from the newest one on. Numbers of
-    /// chunks grow with time but for rows that came late.
+    /// The chunks in the best order for reading. Searches for the last points or rows begin with the newest chunk.
+    /// Chunk ids grow with time, except for rows that came late.
     fn chunks_for(&self, want: &Want, top: Option<&TopRows>) -> Vec<&ChunkRead> {
         let mut chunks: Vec<_> = self.work.chunks.iter().collect();
         let newest_first = match want {
@@ -387,7 +437,7 @@ impl LeafReader<'_> {
                 Want::Series(SeriesSearch::new(Series { key: series.key.clone(), time: series.time, ends }))
             }
             meridian_fragment::Want::Facts(facts) => Want::Facts(facts.iter().map(engine_fact).collect()),
-            // Where the predicate is not known whole, the plain rows are right.
+            // Groups can be built only if the whole predicate is known here. Otherwise plain rows are read.
             meridian_fragment::Want::Buckets(buckets) => match key_predicate(&self.work.plan) {
                 Some(predicate) => {
                     let predicate = predicate.map(series_predicate);
@@ -398,13 +448,14 @@ impl LeafReader<'_> {
         }
     }
 
-    /// Of the shard's scans together; given back when the scan ends, since its groups are sent last.
+    /// Reserves memory for groups from the pool that all scans of the shard share. It is released when the scan ends,
+    /// since the groups are sent last.
     fn group_memory(&self) -> GroupMemory {
         let reservation = Rc::clone(&self.group_memory);
         Box::new(move |bytes| bytes <= reservation.size() || reservation.try_resize(bytes).is_ok())
     }
 
-    /// Leaves the groups where the plan asks for them.
+    /// Stores the groups where the plan takes them.
     fn hand_over_groups(&self, search: &BucketSearch, open: &Open) -> DataFusionResult<()> {
         let types: Vec<_> = open.table_schema.fields().iter().map(|field| field.data_type().clone()).collect();
         let states =
@@ -419,7 +470,7 @@ impl LeafReader<'_> {
     }
 
     async fn hand_over(&self, open: &Open, batch: Result<RecordBatch, Refusal>) -> Result<(), Enough> {
-        // A plan that filters everything away sends nothing and would not notice that its reader is gone.
+        // A plan whose filter rejects all rows sends nothing, so it would not notice that its receiver is gone.
         if self.results.is_disconnected() {
             return Err(Enough);
         }
@@ -442,7 +493,8 @@ impl LeafReader<'_> {
             return open.rows.send_async(Ok(batch)).await.map_err(|_| Enough);
         }
         for first in (0..rows).step_by(piece_rows) {
-            // A copy, so that who keeps a piece does not hold, and count, all of them.
+            // Pieces are copies. A slice would keep the whole batch in memory, and its size would be counted for every
+            // piece.
             let wanted = UInt32Array::from_iter_values((first..(first + piece_rows).min(rows)).map(|row| row as u32));
             let piece = take_record_batch(&batch, &wanted).map_err(DataFusionError::from);
             open.rows.send_async(piece).await.map_err(|_| Enough)?;
@@ -455,7 +507,8 @@ fn keeps_top(plan: &Arc<dyn ExecutionPlan>) -> bool {
     plan.downcast_ref::<SortExec>().is_some() || plan.children().into_iter().any(keeps_top)
 }
 
-/// Rows of long texts go on in pieces of about [`PIECE_BYTES`]: operators count what they hold once for each.
+/// Rows per piece. Rows with long texts are passed on in pieces of about [`PIECE_BYTES`], since an operator counts the
+/// whole buffer of each batch that it keeps.
 fn piece_rows(batch: &RecordBatch) -> usize {
     let bytes = |column: &ArrayRef| match column.data_type() {
         DataType::Utf8 => span(column.as_string::<i32>().value_offsets()),
@@ -467,11 +520,17 @@ fn piece_rows(batch: &RecordBatch) -> usize {
     if bytes <= PIECE_BYTES { rows } else { (rows * PIECE_BYTES / bytes).max(1) }
 }
 
+/// Size of the rows themselves. Their buffers may belong to a memtable and be shared by many batches.
+fn row_bytes(batch: &RecordBatch) -> usize {
+    let bytes = |column: &ArrayRef| column.to_data().get_slice_memory_size().unwrap_or(0);
+    batch.columns().iter().map(bytes).sum()
+}
+
 fn span(offsets: &[i32]) -> usize {
     offsets.last().zip(offsets.first()).map_or(0, |(last, first)| (last - first) as usize)
 }
 
-/// Lets the other half of the task run, which looks at what was handed over.
+/// Yields once, so that the plan in the other half of the task can process the batch that it got.
 async fn give_turn() {
     let mut was_given = false;
     poll_fn(|context| {
@@ -485,7 +544,7 @@ async fn give_turn() {
     .await;
 }
 
-/// The same columns under the fields that the plan knows, which carry the SQL types.
+/// The same columns with the plan's fields, which carry the SQL types.
 fn with_schema(batch: &RecordBatch, schema: &SchemaRef) -> DataFusionResult<RecordBatch> {
     let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
     Ok(RecordBatch::try_new_with_options(Arc::clone(schema), batch.columns().to_vec(), &options)?)
@@ -531,7 +590,7 @@ fn engine_measure(measure: meridian_fragment::Measure) -> meridian_engine::Measu
     }
 }
 
-/// A predicate that fails judges nothing: the plain scan will fail by it, and say so.
+/// A predicate that fails on a series excludes nothing. The plain scan fails in the same way and reports the error.
 fn series_predicate(predicate: KeyPredicate) -> SeriesPredicate {
     let columns = predicate.columns.clone();
     SeriesPredicate { columns, test: Box::new(move |columns| predicate.test(columns).ok()) }
@@ -551,7 +610,7 @@ fn engine_fact(fact: &meridian_fragment::Fact) -> Fact {
     }
 }
 
-/// The answers as the plan's values, in the order of what the leaf wants.
+/// The answers as values of the plan, in the order of the leaf's facts.
 fn answers(facts: &Facts, open: &Open) -> DataFusionResult<Vec<ScalarValue>> {
     let meridian_fragment::Want::Facts(wanted) = &open.want else { return Ok(Vec::new()) };
     let answer = |(fact, answered): (&meridian_fragment::Fact, &Answered)| match (fact.column(), answered) {
@@ -585,20 +644,21 @@ fn plan_value(value: Option<&Value>, data_type: &DataType) -> DataFusionResult<S
         (Value::Bytes(value), DataType::Utf8) => {
             ScalarValue::Utf8(Some(String::from_utf8(value.clone()).map_err(|_| other())?))
         }
+        (Value::Bytes(value), DataType::LargeBinary) => ScalarValue::LargeBinary(Some(value.clone())),
         _ => return Err(other()),
     })
 }
 
-/// A bound in the form of zone maps; `None` for types that have none, which then prune nothing.
+/// A bound in the form of zone maps. `None` for types without zone maps, which exclude nothing.
 fn engine_bound(bound: &Bound) -> Option<meridian_engine::Bound> {
     let min = bound.min.as_ref().map(engine_value);
     let max = bound.max.as_ref().map(engine_value);
-    // One end that cannot be said still leaves the other.
+    // If one end cannot be expressed, the other still counts.
     let (min, max) = (min.flatten(), max.flatten());
     (min.is_some() || max.is_some()).then_some(meridian_engine::Bound { column: bound.column, min, max })
 }
 
-/// All of them, or nothing is known.
+/// All bounds in the form of zone maps; `None` if any of them has no such form.
 fn engine_bounds(bounds: &[Bound]) -> Option<Vec<meridian_engine::Bound>> {
     bounds.iter().map(engine_bound).collect()
 }
@@ -636,7 +696,7 @@ mod tests {
         assert_eq!(piece_rows(&batch("short")), 8);
         assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES / 2))), 2);
         assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES * 2))), 1);
-        // A slice counts for what it shows.
+        // For a slice, only its own bytes count.
         assert_eq!(piece_rows(&batch(&"x".repeat(PIECE_BYTES / 2)).slice(3, 2)), 2);
     }
 }

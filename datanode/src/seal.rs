@@ -1,9 +1,10 @@
-//! Seals: a chunk without rows is closed for writes, in its epoch, before a catalog change takes it away (R17).
+//! Seals: an empty chunk is closed for writes in its epoch, before a catalog change removes it (R17).
 //!
-//! Writers pass a gate, which they hold until their rows are durable or refused. Whoever seals closes it, waits until
-//! those inside are out, and looks: what is in the chunk then is all that will ever be in it in this epoch. The change
-//! names the epoch, so that a seal that was ended meanwhile, by a newer epoch, lets no change through. No clock decides
-//! anything: the wait after which this node ends a seal only bounds how long writers are held up by a gateway that died.
+//! A writer passes the chunk's gate and holds its pass until its rows are durable or refused. Sealing closes the gate
+//! and waits until all passes are returned. Then it checks the chunk: no row can be added in this epoch any more. The
+//! catalog change names the epoch. If a newer epoch has ended the seal in the meantime, the change is refused. So
+//! correctness does not depend on a clock. The time after which this node ends a seal only limits how long a gateway
+//! that died can block writers.
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -22,29 +23,29 @@ use crate::bridge::Lane;
 use crate::office::Seat;
 use crate::request::ChunkRef;
 
-/// Longest wait for transactions with rows in the chunk to end.
+/// Longest wait for the end of transactions that have rows in the chunk.
 const UNDECIDED_WAIT: Duration = Duration::from_secs(2);
 const LOOK_PAUSE: Duration = Duration::from_millis(20);
-/// Time that a catalog change has to follow its seal.
+/// Time within which the catalog change must follow its seal.
 const CHANGE_WAIT: Duration = Duration::from_secs(10);
-/// One try to have an epoch raised; tries follow one another.
+/// Timeout for one attempt to have an epoch raised. Attempts are repeated.
 const REOPEN_WAIT: Duration = Duration::from_secs(5);
 
-/// The gates of this node's chunks.
+/// The gates of all chunks on this node.
 #[derive(Default)]
 pub struct Gates(Mutex<HashMap<ChunkId, Arc<RwLock<Gate>>>>);
 
-/// Closed in one epoch at most.
+/// The gate of a chunk. It can be closed in one epoch only.
 #[derive(Debug, Default)]
 pub struct Gate {
     epoch: Epoch,
-    /// Who look at the chunk now.
+    /// Number of running checks for rows. The gate is closed while there are any.
     looking: u32,
-    /// Somebody was told that the chunk is sealed: it stays so in this epoch.
+    /// Whether a caller was told that the chunk is sealed. It then stays sealed in this epoch.
     is_sealed: bool,
 }
 
-/// Held by a writer while its rows are on their way.
+/// A writer's pass through the gate, held until its rows are durable or refused.
 pub type Pass = OwnedRwLockReadGuard<Gate>;
 
 impl Gate {
@@ -52,7 +53,8 @@ impl Gate {
         self.epoch == epoch && (self.is_sealed || self.looking > 0)
     }
 
-    /// Whether somebody may look in this epoch. Never in one that is over: the seal of the present one would be lost.
+    /// Closes the gate for a check in this epoch. Returns false for an old epoch: closing the gate for it would lose a
+    /// seal of the current one.
     fn close(&mut self, epoch: Epoch) -> bool {
         if self.epoch < epoch {
             *self = Self { epoch, looking: 0, is_sealed: false };
@@ -62,9 +64,9 @@ impl Gate {
         is_present
     }
 
-    /// One who looked is done.
+    /// Ends a check for rows, and seals the chunk if `seals`.
     fn leave(&mut self, epoch: Epoch, seals: bool) {
-        // A newer epoch's gate is not ours to touch.
+        // A gate of a newer epoch has its own checks.
         if self.epoch == epoch {
             self.looking -= 1;
             self.is_sealed |= seals;
@@ -73,17 +75,18 @@ impl Gate {
 }
 
 impl Gates {
-    /// Lets a writer in, unless the chunk is closed in its epoch.
+    /// Lets a writer in, unless the gate is closed in the writer's epoch.
     pub async fn enter(&self, chunk: ChunkRef) -> Result<Pass, Refusal> {
         let pass = self.gate(chunk.chunk).read_owned().await;
         if pass.is_closed_in(chunk.epoch) {
-            // The chunk goes, or its epoch is raised: either way the writer looks again.
+            // Either the chunk is removed or its epoch is raised. In both cases the writer must look up its route
+            // again.
             return Err(Refusal::Unavailable(format!("chunk {} is sealed, its table is being changed", chunk.chunk)));
         }
         Ok(pass)
     }
 
-    /// Forgets a chunk whose files were removed.
+    /// Forgets a chunk whose files were deleted.
     pub fn forget(&self, chunk: ChunkId) {
         self.gates().remove(&chunk);
     }
@@ -97,7 +100,7 @@ impl Gates {
     }
 }
 
-/// Seals the chunk in its epoch if it holds no row. To be run to its end, whatever becomes of who asked.
+/// Seals the chunk in its epoch if it is empty. This future must run to its end, even if the caller is gone.
 pub async fn seal(gates: Arc<Gates>, cluster: Cluster, seat: Seat) -> Result<SealState, Refusal> {
     let chunk = ChunkRef { chunk: seat.chunk.id, epoch: seat.chunk.epoch };
     let gate = gates.gate(chunk.chunk);
@@ -121,7 +124,7 @@ pub async fn seal(gates: Arc<Gates>, cluster: Cluster, seat: Seat) -> Result<Sea
 async fn look_until_decided(cluster: &Cluster, seat: &Seat, chunk: ChunkRef) -> Result<SealState, Refusal> {
     let deadline = Instant::now() + UNDECIDED_WAIT;
     loop {
-        // Asked for while nobody writes: what is committed lies at or below it (R4).
+        // The timestamp is asked for while no writer is inside, so every commit lies at or below it (R4).
         let (snapshot, _) = cluster.meta.timestamp(deadline + UNDECIDED_WAIT).await?;
         let looked = seat.shard.call(Lane::Write, move |shard: Shard| look(shard, chunk, snapshot)).await?;
         if looked != SealState::Undecided || Instant::now() + LOOK_PAUSE >= deadline {
@@ -139,7 +142,7 @@ async fn look(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<SealState, 
         chunk,
         epoch,
         snapshot,
-        // Any column will do; a table has one at least.
+        // Any column will do; every table has one.
         columns: vec![0],
         bounds: Vec::new(),
         any_of: vec![],
@@ -154,12 +157,12 @@ async fn look(shard: Shard, chunk: ChunkRef, snapshot: Ts) -> Result<SealState, 
         }
     }
     let seen = rows.statistics();
-    // Rows that are there and not seen belong to a transaction that this chunk itself may still commit.
+    // The rows that exist but are not visible belong to a transaction that this chunk itself may still commit.
     let is_empty = seen.rows_scanned == 0 && seen.segments_scanned == 0 && seen.segments_pruned == 0;
     Ok(if stages.is_empty() && is_empty { SealState::Sealed } else { SealState::Undecided })
 }
 
-/// Has the epoch raised when no change followed the seal.
+/// Has the epoch raised if no catalog change has followed the seal.
 async fn end_seal(cluster: Cluster, chunk: ChunkRef) {
     let ChunkRef { chunk, epoch } = chunk;
     loop {
@@ -207,7 +210,7 @@ mod tests {
         assert!(gates.enter(at(3)).await.is_err(), "another one still looks");
         gate.write().await.leave(Epoch(3), false);
         assert!(gates.enter(at(3)).await.is_ok());
-        // A seal that began in an older epoch ends in a newer one.
+        // A check for a seal begins in epoch 3 and ends after epoch 4 has begun.
         gate.write().await.close(Epoch(3));
         gate.write().await.close(Epoch(4));
         gate.write().await.leave(Epoch(3), true);

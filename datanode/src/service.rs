@@ -1,5 +1,5 @@
-//! The data path's service. Each request: parse, catch up with its catalog version (R2), find the chunk in office here,
-//! hand the work to its shard, encode the answer.
+//! The gRPC service of the data path. For each request it parses the message, waits for the request's catalog version
+//! (R2), takes office for the chunk, passes the work to the chunk's shard, and encodes the answer.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
 use std::pin::Pin;
@@ -28,48 +28,56 @@ use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 use tracing::debug;
 
-use crate::bridge::{Answer, Lane, ShardHandle};
+use crate::bridge::{Answer, Lane, Place, ShardHandle};
+use crate::locks::Locks;
 use crate::office::{Office, Seat};
+use crate::renewals::Renewals;
 use crate::request::{
-    ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, ScanCall, SealCall, WriteCall,
+    ChunkRef, ChunkSizesCall, DecideCall, LockCall, MaintainCall, OutcomeCall, ResolveCall, ScanCall, SealCall,
+    UndoCall, WriteCall, check_wire_version, transaction,
 };
 use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, Ran, ScanWork, Undecided, begin_and_run, begin_reads, run_scan};
 use crate::seal::seal;
 use crate::upkeep::{Rewrite, sizes_on};
 
-/// Bytes of rows that wait for or are in one shard's WAL: four of the longest messages.
+/// Bytes of rows that are queued for or being written to one shard's WAL. This is four of the longest messages.
 const WRITE_BYTES_MAX: usize = 256 << 20;
-/// Unit in which those are counted, since a semaphore counts in u32.
+/// Unit of [`WRITE_BYTES_MAX`] in the semaphore, which counts in u32.
 const WRITE_BYTES_UNIT: usize = 1024;
 const WRITE_ROOM_WAIT: Duration = Duration::from_secs(5);
 /// Longest message with result rows; a longer batch is split.
 const RESPONSE_BYTES_MAX: usize = 16 << 20;
-/// Longest time that a read asks for the outcome of one transaction.
+/// Longest time for which a read asks for the outcome of one transaction.
 const OUTCOME_WAIT: Duration = Duration::from_secs(5);
 const OUTCOME_PAUSE: Duration = Duration::from_millis(20);
 /// Longest wait for a shard's figures.
 const STATUS_WAIT: Duration = Duration::from_secs(2);
-/// Looks at a chunk's undecided stages before a read gives up. The second finds what was settled meanwhile.
+/// Attempts to list a chunk's undecided stages before a read fails. A further attempt finds stages that were settled in
+/// the meantime.
 const BEGIN_TRIES_MAX: u32 = 4;
-/// Questions of one read in flight.
+/// Questions for outcomes that one read has in flight.
 const OUTCOMES_MAX: usize = 16;
 
 /// The service, shared by all connections.
 #[derive(Clone)]
-pub struct Service(Arc<Inner>);
+pub struct Service(pub(crate) Arc<Inner>);
 
-struct Inner {
-    node: NodeId,
+pub(crate) struct Inner {
+    pub(crate) node: NodeId,
     incarnation: Incarnation,
-    cluster: Cluster,
-    office: Arc<Office>,
-    /// By shard.
+    pub(crate) cluster: Cluster,
+    pub(crate) office: Arc<Office>,
+    /// DataFusion runtime of each shard.
     runtimes: Vec<Arc<RuntimeEnv>>,
-    /// By shard, in units of [`WRITE_BYTES_UNIT`].
+    /// Room for writes of each shard, in units of [`WRITE_BYTES_UNIT`].
     write_bytes: Vec<Semaphore>,
-    /// By shard: it rewrites one chunk at a time. The others wait here, where they take no place of a scan.
+    /// One permit per shard, since a shard rewrites one chunk at a time. Further rewrites wait here, where they take no
+    /// place of a scan.
     rewrites: Vec<Semaphore>,
     draining: AtomicBool,
+    /// Renewals by gateways, and transactions that their holder does not know.
+    pub(crate) renewals: Renewals,
+    pub(crate) locks: Locks,
 }
 
 impl Service {
@@ -85,10 +93,22 @@ impl Service {
         let write_bytes = office.shards().iter().map(|_| room()).collect();
         let rewrites = office.shards().iter().map(|_| Semaphore::new(1)).collect();
         let draining = AtomicBool::new(false);
-        Self(Arc::new(Inner { node, incarnation, cluster, office, runtimes, write_bytes, rewrites, draining }))
+        let renewals = Renewals::default();
+        Self(Arc::new(Inner {
+            node,
+            incarnation,
+            cluster,
+            office,
+            runtimes,
+            write_bytes,
+            rewrites,
+            draining,
+            renewals,
+            locks: Locks::default(),
+        }))
     }
 
-    /// From now on everything new is refused.
+    /// Refuses new requests from now on.
     pub fn drain(&self) {
         self.0.draining.store(true, Ordering::Relaxed);
     }
@@ -126,6 +146,45 @@ impl DataNodeService for Service {
     async fn seal(&self, request: Request<wire::SealRequest>) -> Result<Response<wire::SealResponse>, Status> {
         let call = SealCall::try_from(request.into_inner())?;
         Ok(Response::new(self.0.seal(call).await?))
+    }
+
+    async fn renew(&self, request: Request<wire::RenewRequest>) -> Result<Response<wire::RenewResponse>, Status> {
+        let request = request.into_inner();
+        check_wire_version(request.wire_version)?;
+        for named in request.transactions {
+            self.0.renewals.renew(transaction(Some(named))?, Instant::now());
+        }
+        Ok(Response::new(wire::RenewResponse {}))
+    }
+
+    async fn lock(&self, request: Request<wire::LockRequest>) -> Result<Response<wire::LockResponse>, Status> {
+        let call = LockCall::try_from(request.into_inner())?;
+        Ok(Response::new(self.0.lock(call).await?))
+    }
+
+    async fn unlock(&self, request: Request<wire::UnlockRequest>) -> Result<Response<wire::UnlockResponse>, Status> {
+        let request = request.into_inner();
+        check_wire_version(request.wire_version)?;
+        let named = request.transactions.into_iter().map(|named| transaction(Some(named)));
+        self.0.unlock(named.collect::<Result<Vec<_>, _>>()?);
+        Ok(Response::new(wire::UnlockResponse {}))
+    }
+
+    async fn undo(&self, request: Request<wire::UndoRequest>) -> Result<Response<wire::UndoResponse>, Status> {
+        self.0.undo(UndoCall::try_from(request.into_inner())?).await?;
+        Ok(Response::new(wire::UndoResponse {}))
+    }
+
+    async fn waits(&self, request: Request<wire::WaitsRequest>) -> Result<Response<wire::WaitsResponse>, Status> {
+        check_wire_version(request.into_inner().wire_version)?;
+        Ok(Response::new(self.0.waits()))
+    }
+
+    async fn recall(&self, request: Request<wire::RecallRequest>) -> Result<Response<wire::OutcomeResponse>, Status> {
+        let request = request.into_inner();
+        check_wire_version(request.wire_version)?;
+        let known = self.0.recall_here(transaction(request.transaction)?).await?;
+        Ok(Response::new(outcome_response(known.map_or(Outcome::Unknown, outcome_of_decision))))
     }
 
     type ScanStream = ScanResponses;
@@ -182,20 +241,23 @@ impl Inner {
     async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
         let seat = self.seat(call.version, call.chunk).await?;
         self.office.check_snapshot(call.snapshot).await?;
+        self.wait_for_rows(&call).await?;
         let _room = self.write_room(&seat, call.rows.len()).await?;
         let write = Write {
             chunk: call.chunk.chunk,
             epoch: call.chunk.epoch,
             transaction: call.transaction,
-            low_water: call.low_water,
+            settled: call.settled,
             piece: call.piece,
             command: call.command,
             snapshot: call.snapshot,
             schema_version: call.schema_version,
             mode: call.mode,
             rows: call.rows,
+            deleted: call.deleted,
         };
-        // R17: the pass goes with the rows: also when the caller goes away, it is given back only when they are durable.
+        // R17: the pass moves to the shard with the rows. It is returned only when they are durable, even if the
+        // caller is gone.
         let pass = self.office.gates.enter(call.chunk).await?;
         let append = move |shard: Shard| async move {
             let _pass = pass;
@@ -209,8 +271,13 @@ impl Inner {
         })
     }
 
-    async fn decide(&self, call: DecideCall) -> Result<wire::DecideResponse, Refusal> {
-        let seat = self.seat(call.version, call.holder).await?;
+    pub(crate) async fn decide(&self, call: DecideCall) -> Result<wire::DecideResponse, Refusal> {
+        let seat = match self.seat(call.version, call.holder).await {
+            Err(Refusal::Dropping(chunk)) => {
+                return Ok(wire::DecideResponse { commit: commit_of(self.abandon(chunk, call.transaction).await?) });
+            }
+            seat => seat?,
+        };
         self.office.check_snapshot(call.max_read).await?;
         let decide = Decide {
             chunk: call.holder.chunk,
@@ -222,16 +289,19 @@ impl Inner {
             pieces: call.pieces,
         };
         let decision = seat.shard.call(Lane::Write, |shard: Shard| async move { shard.decide(decide).await }).await?;
-        let commit = match decision {
-            Decision::Committed(commit) => commit.0,
-            Decision::Aborted => 0,
-        };
-        Ok(wire::DecideResponse { commit })
+        Ok(wire::DecideResponse { commit: commit_of(decision) })
     }
 
-    async fn resolve(&self, call: ResolveCall) -> Result<(), Refusal> {
+    pub(crate) async fn resolve(&self, call: ResolveCall) -> Result<(), Refusal> {
         let seat = self.seat(call.version, call.chunk).await?;
         resolve_at(&seat.shard, call.chunk, call.transaction, call.commit).await
+    }
+
+    async fn undo(&self, call: UndoCall) -> Result<(), Refusal> {
+        let seat = self.seat(call.version, call.chunk).await?;
+        let UndoCall { chunk, transaction, from, .. } = call;
+        let undo = move |shard: Shard| async move { shard.undo(chunk.chunk, chunk.epoch, transaction, from).await };
+        seat.shard.call(Lane::Write, undo).await
     }
 
     async fn seal(&self, call: SealCall) -> Result<wire::SealResponse, Refusal> {
@@ -242,7 +312,12 @@ impl Inner {
     }
 
     async fn outcome(&self, call: OutcomeCall) -> Result<Outcome, Refusal> {
-        let seat = self.seat(call.version, call.holder).await?;
+        let seat = match self.seat(call.version, call.holder).await {
+            Err(Refusal::Dropping(chunk)) => {
+                return Ok(outcome_of_decision(self.abandon(chunk, call.transaction).await?));
+            }
+            seat => seat?,
+        };
         self.office.check_snapshot(call.snapshot).await?;
         let question = Question {
             chunk: call.holder.chunk,
@@ -250,19 +325,24 @@ impl Inner {
             transaction: call.transaction,
             snapshot: call.snapshot,
         };
-        seat.shard.call(Lane::Write, move |shard: Shard| async move { shard.outcome(question).await }).await
+        let outcome =
+            seat.shard.call(Lane::Write, move |shard: Shard| async move { shard.outcome(question).await }).await?;
+        if outcome == Outcome::Unknown {
+            self.renewals.note_unknown(call.holder.chunk, call.transaction, Instant::now());
+        }
+        Ok(outcome)
     }
 
     async fn scan(self: &Arc<Self>, call: ScanCall) -> Result<Results, Refusal> {
         let started = Instant::now();
         let seats = self.scan_seats(&call).await?;
         self.office.check_snapshot(call.snapshot).await?;
-        // All chunks lie on the shard that the request names.
+        // `scan_seats` has checked that all chunks lie on the shard that the request names.
         let shard = seats[0].shard.clone();
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let (work, chunks) = (self.work(&call, Vec::new()), call.chunks.clone());
-        let run = move |shard: Shard| begin_and_run(shard, work, chunks, sender);
-        let answer = Some(shard.submit(Lane::Scan, run).await?);
+        let run = move |shard: Shard, place: Place| begin_and_run(shard, place, work, chunks, sender);
+        let answer = Some(shard.submit_scan(run).await?);
         let service = Arc::clone(self);
         Ok(Results { service, shard, call, batches, answer, rest: VecDeque::new(), done: None, started })
     }
@@ -272,7 +352,7 @@ impl Inner {
         ScanWork { plan, chunks, snapshot: call.snapshot, own: call.own, runtime }
     }
 
-    /// The chunks of a scan in office, all of one table and on the shard that the request names.
+    /// Takes office for the chunks of a scan. All must belong to one table and lie on the shard that the request names.
     async fn scan_seats(&self, call: &ScanCall) -> Result<Vec<Seat>, Refusal> {
         self.admit()?;
         let view = self.office.view(call.version).await?;
@@ -291,7 +371,7 @@ impl Inner {
         Ok(seats)
     }
 
-    /// Rewrites a chunk in the lane of the long requests.
+    /// Rewrites a chunk, in the lane for long requests.
     async fn maintain(&self, call: MaintainCall) -> Result<wire::MaintainResponse, Refusal> {
         let seat = self.seat(call.version, call.chunk).await?;
         let rewrite = Rewrite::try_new(call.maintenance, call.chunk, &seat.table)?;
@@ -319,7 +399,7 @@ impl Inner {
         Ok(wire::ChunkSizesResponse { chunks: in_order.collect() })
     }
 
-    async fn seat(&self, version: CatalogVersion, chunk: ChunkRef) -> Result<Seat, Refusal> {
+    pub(crate) async fn seat(&self, version: CatalogVersion, chunk: ChunkRef) -> Result<Seat, Refusal> {
         self.admit()?;
         let view = self.office.view(version).await?;
         self.office.seat(&view, chunk).await
@@ -341,7 +421,7 @@ impl Inner {
         }
     }
 
-    /// A read that was begun, with every outcome known that counts for it.
+    /// Completes a read that was begun: asks for all outcomes that matter to it.
     async fn settle(
         self: &Arc<Self>,
         shard: &ShardHandle<Shard>,
@@ -351,8 +431,8 @@ impl Inner {
         let mut tries = 1;
         loop {
             match self.learn_outcomes(shard, begun, call).await {
-                // Settled between the two looks: everybody was told, and the holder has forgotten. Then the stage is no
-                // longer undecided here either.
+                // The transaction was settled after its stage was listed. All participants were told, and the holder
+                // has forgotten it. A new listing no longer has the stage as undecided.
                 Err(Refusal::OutcomeUnknown(reason)) if tries < BEGIN_TRIES_MAX => {
                     debug!(query = call.query, reason, "beginning the read again");
                     tries += 1;
@@ -364,7 +444,7 @@ impl Inner {
         }
     }
 
-    /// Asks the holders of a read's foreign stages what became of them (R12).
+    /// Asks the holders of a read's foreign stages for their outcomes (R12).
     async fn learn_outcomes(
         self: &Arc<Self>,
         shard: &ShardHandle<Shard>,
@@ -376,7 +456,7 @@ impl Inner {
         questions.retain(|(transaction, _)| Some(*transaction) != own);
         questions.sort_unstable();
         questions.dedup();
-        let answers: HashMap<TransactionId, Outcome> = stream::iter(questions)
+        let answers: HashMap<TransactionId, Heard> = stream::iter(questions)
             .map(|(transaction, holder)| async move {
                 Ok::<_, Refusal>((transaction, self.ask_holder(transaction, holder, call.snapshot).await?))
             })
@@ -388,14 +468,21 @@ impl Inner {
             let mut resolved = Vec::new();
             for (transaction, _) in stages {
                 match answers.get(&transaction) {
-                    Some(Outcome::Committed { commit, .. }) => {
+                    Some(Heard::Outcome(Outcome::Committed { commit, .. })) => {
                         resolved.push((transaction, *commit));
                         tell_chunk(shard, chunk, transaction, Some(*commit));
                     }
-                    Some(Outcome::Aborted) => tell_chunk(shard, chunk, transaction, None),
-                    // Undecided, or not heard of: the holder's max_read is now at the snapshot, so that whatever it
-                    // decides lies above.
-                    Some(Outcome::Undecided | Outcome::Unknown) | None => {}
+                    Some(Heard::Outcome(Outcome::Aborted)) => tell_chunk(shard, chunk, transaction, None),
+                    // The stage may have been decided since it was listed, so the chunk is listed again.
+                    Some(Heard::HolderGone) => {
+                        self.presume_aborted(shard, chunk, transaction).await?;
+                        return Err(Refusal::OutcomeUnknown(format!(
+                            "the holder of transaction {transaction} is gone"
+                        )));
+                    }
+                    // Undecided, or unknown to the holder. The question has raised the holder's `max_read` to the
+                    // snapshot, so a later commit lies above the snapshot and is not visible to this read.
+                    Some(Heard::Outcome(Outcome::Undecided | Outcome::Unknown)) | None => {}
                 }
             }
             chunks.push(ChunkRead { chunk: chunk.chunk, epoch: chunk.epoch, resolved });
@@ -403,13 +490,18 @@ impl Inner {
         Ok(chunks)
     }
 
-    /// Asks the holder by the newest route, until it answers.
-    async fn ask_holder(&self, transaction: TransactionId, holder: ChunkId, snapshot: Ts) -> Result<Outcome, Refusal> {
+    /// Asks the holder for an outcome, each time by the newest route, until it answers.
+    pub(crate) async fn ask_holder(
+        &self,
+        transaction: TransactionId,
+        holder: ChunkId,
+        snapshot: Ts,
+    ) -> Result<Heard, Refusal> {
         let deadline = Instant::now() + OUTCOME_WAIT;
         loop {
             let view = self.cluster.catalog.current();
             let refusal = match self.ask_holder_once(&view, transaction, holder, snapshot, deadline).await {
-                Ok(outcome) => return Ok(outcome),
+                Ok(heard) => return Ok(heard),
                 Err(refusal) => refusal,
             };
             if !refusal.is_routing() || Instant::now() + OUTCOME_PAUSE >= deadline {
@@ -429,16 +521,20 @@ impl Inner {
         holder: ChunkId,
         snapshot: Ts,
         deadline: Instant,
-    ) -> Result<Outcome, Refusal> {
-        let Some(chunk) = view.chunk(holder) else {
-            return Err(Refusal::Conflict(format!(
-                "chunk {holder}, which decides transaction {transaction}, was dropped"
-            )));
+    ) -> Result<Heard, Refusal> {
+        let Some(chunk) = view.chunk(holder).or_else(|| view.dropping(holder)) else {
+            // Our view may be older than the holder's chunk. Only a confirmed view that lacks the chunk proves that it
+            // was dropped.
+            let (_, version) = self.cluster.meta.timestamp(deadline).await?;
+            let view = self.cluster.catalog.wait_for(version, deadline).await?;
+            let is_known = view.chunk(holder).is_some() || view.dropping(holder).is_some();
+            return if is_known { Err(Refusal::Unavailable("a newer view".to_owned())) } else { Ok(Heard::HolderGone) };
         };
         let reference = ChunkRef { chunk: holder, epoch: chunk.epoch };
         if chunk.primary == self.node {
             let version = view.version();
-            return self.outcome(OutcomeCall { version, holder: reference, transaction, snapshot }).await;
+            let call = OutcomeCall { version, holder: reference, transaction, snapshot };
+            return self.outcome(call).await.map(Heard::Outcome);
         }
         let request = wire::OutcomeRequest {
             wire_version: WIRE_VERSION,
@@ -448,7 +544,7 @@ impl Inner {
             snapshot: snapshot.0,
         };
         let response = self.cluster.outcome(chunk.primary, request, deadline).await;
-        outcome_of(response.map_err(|error| error.refusal)?)
+        outcome_of(response.map_err(|error| error.refusal)?).map(Heard::Outcome)
     }
 
     async fn status(&self) -> wire::DataNodeStatusResponse {
@@ -457,7 +553,7 @@ impl Inner {
             let status = tokio::time::timeout(STATUS_WAIT, status).await.ok()?.ok()?;
             Some(wire_status(handle, &status))
         });
-        // A shard that stops, or does not answer, is left out.
+        // A shard that is stopping or does not answer is left out.
         let shards = join_all(asked).await.into_iter().flatten().collect();
         wire::DataNodeStatusResponse {
             node: self.node.0,
@@ -468,7 +564,15 @@ impl Inner {
     }
 }
 
-/// The fragment must have been planned for the table as it is (R18).
+/// A holder's answer to the question for an outcome.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Heard {
+    Outcome(Outcome),
+    /// The holder's chunk was dropped, after it had told all participants its decisions (R14).
+    HolderGone,
+}
+
+/// Checks that the fragment was planned for the table's current schema (R18).
 fn check_table(seat: &Seat, call: &ScanCall) -> Result<(), Refusal> {
     let Some(leaf) = leaf_of(&call.plan) else { return Err(Refusal::Protocol("no chunk scan".to_owned())) };
     if leaf.table() != seat.table.id {
@@ -491,7 +595,7 @@ fn check_table(seat: &Seat, call: &ScanCall) -> Result<(), Refusal> {
     Ok(())
 }
 
-/// Tells a chunk what its reader learned, so that the next reader need not ask. Nobody waits for it.
+/// Tells a chunk the outcome that its reader learned, so that the next reader need not ask. Runs in the background.
 fn tell_chunk(shard: &ShardHandle<Shard>, chunk: ChunkRef, transaction: TransactionId, commit: Option<Ts>) {
     let shard = shard.clone();
     tokio::spawn(async move {
@@ -501,7 +605,7 @@ fn tell_chunk(shard: &ShardHandle<Shard>, chunk: ChunkRef, transaction: Transact
     });
 }
 
-async fn resolve_at(
+pub(crate) async fn resolve_at(
     shard: &ShardHandle<Shard>,
     chunk: ChunkRef,
     transaction: TransactionId,
@@ -522,7 +626,21 @@ fn outcome_response(outcome: Outcome) -> wire::OutcomeResponse {
     wire::OutcomeResponse { state: state.into(), commit, row_count }
 }
 
-fn outcome_of(response: wire::OutcomeResponse) -> Result<Outcome, Refusal> {
+fn commit_of(decision: Decision) -> u64 {
+    match decision {
+        Decision::Committed(commit) => commit.0,
+        Decision::Aborted => 0,
+    }
+}
+
+fn outcome_of_decision(decision: Decision) -> Outcome {
+    match decision {
+        Decision::Committed(commit) => Outcome::Committed { commit, row_count: 0 },
+        Decision::Aborted => Outcome::Aborted,
+    }
+}
+
+pub(crate) fn outcome_of(response: wire::OutcomeResponse) -> Result<Outcome, Refusal> {
     use wire::OutcomeState;
     Ok(match response.state() {
         OutcomeState::Undecided => Outcome::Undecided,
@@ -552,14 +670,14 @@ fn wire_status(handle: &ShardHandle<Shard>, status: &ShardStatus) -> wire::Shard
     }
 }
 
-/// A scan as the receiver takes it. Dropped with the stream, which ends the scan.
+/// The results of a scan, as its receiver takes them. Dropping them ends the scan.
 struct Results {
     service: Arc<Inner>,
     shard: ShardHandle<Shard>,
     call: ScanCall,
     batches: flume::Receiver<RecordBatch>,
     answer: Option<Answer<Ran>>,
-    /// What is left when the shard is done.
+    /// Batches that remain after the shard has finished.
     rest: VecDeque<RecordBatch>,
     done: Option<wire::ScanStatistics>,
     started: Instant,
@@ -572,7 +690,7 @@ impl Results {
                 return Ok(Some(ScanPart::Rows(batch)));
             }
             let Some(answer) = &mut self.answer else { return Ok(self.done.take().map(ScanPart::Done)) };
-            // The answer of a scan that is done holds the channel open: one of the two becomes ready, once.
+            // The answer of a completed scan keeps the channel open, so only one of the two branches becomes ready.
             let ran = tokio::select! {
                 biased;
                 Ok(batch) = self.batches.recv_async() => return Ok(Some(ScanPart::Rows(batch))),
@@ -584,7 +702,7 @@ impl Results {
                 Ran::Done(finished) => {
                     let elapsed_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
                     self.done = Some(wire_statistics(&finished.statistics, elapsed_us));
-                    // What was sent came before what was kept.
+                    // Rows in the channel come before those that were kept back.
                     self.rest = self.batches.drain().chain(finished.rest).collect();
                 }
                 Ran::Undecided(begun) => self.run_settled(begun).await?,
@@ -592,19 +710,19 @@ impl Results {
         }
     }
 
-    /// Runs the scan after all, when the stages' outcomes are known.
+    /// Runs the scan after the outcomes of its foreign stages were learned.
     async fn run_settled(&mut self, begun: Vec<Undecided>) -> Result<(), Refusal> {
         let chunks = self.service.settle(&self.shard, begun, &self.call).await?;
         let work = self.service.work(&self.call, chunks);
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
-        let run = move |shard: Shard| async move { run_scan(shard, work, sender).await };
-        self.answer = Some(self.shard.submit(Lane::Scan, run).await?);
+        let run = move |shard: Shard, place: Place| run_scan(shard, place, work, sender);
+        self.answer = Some(self.shard.submit_scan(run).await?);
         self.batches = batches;
         Ok(())
     }
 }
 
-/// A scan as messages.
+/// The results of a scan, encoded as messages.
 struct Messages {
     results: Results,
     ready: VecDeque<Bytes>,
@@ -641,7 +759,7 @@ fn wire_statistics(statistics: &ScanStatistics, elapsed_us: u64) -> wire::ScanSt
     }
 }
 
-/// Encodes a batch into messages of bearable length.
+/// Encodes a batch into messages of at most [`RESPONSE_BYTES_MAX`], or of one row.
 fn encode_batch(batch: &RecordBatch, ready: &mut VecDeque<Bytes>) -> Result<(), Refusal> {
     let bytes = encode_rows(batch).map_err(|error| Refusal::Protocol(error.to_string()))?;
     if bytes.len() <= RESPONSE_BYTES_MAX || batch.num_rows() <= 1 {

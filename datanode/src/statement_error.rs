@@ -1,4 +1,4 @@
-//! DataFusion's errors as refusals: what a client is told, with PostgreSQL's SQLSTATE.
+//! Turns errors of DataFusion into refusals with PostgreSQL's SQLSTATE.
 
 use datafusion::error::DataFusionError;
 use meridian_hyperfunctions::failures::failure_of;
@@ -7,7 +7,7 @@ use meridian_proto::Refusal;
 const OUT_OF_MEMORY: &str = "53200";
 const INTERNAL_ERROR: &str = "XX000";
 
-/// What a fragment's failure means to the client. A refusal that travelled through the plan comes out as it went in.
+/// The refusal for a failed fragment. A refusal that a plan wrapped in its error is returned unchanged.
 #[must_use]
 pub fn refusal_of(error: &DataFusionError) -> Refusal {
     let root = error.find_root();

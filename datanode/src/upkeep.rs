@@ -1,4 +1,4 @@
-//! Chunks as a whole, on the shard that holds them: compress, decompress, sizes.
+//! Maintenance of whole chunks on their shard: compress, decompress, sizes.
 
 use meridian_client::cluster::{Maintained, Maintenance};
 use meridian_engine::{CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy, Shard};
@@ -7,11 +7,11 @@ use meridian_proto::{ChunkId, ColumnId, Refusal, wire};
 
 use crate::request::ChunkRef;
 
-/// A rewrite that is allowed by the table's settings.
+/// A rewrite of a chunk that the table's settings allow.
 pub struct Rewrite {
     maintenance: Maintenance,
     chunk: ChunkRef,
-    /// `None`: compression is not enabled.
+    /// Sort order for compressed rows; `None` when compression is not enabled.
     order: Option<CompressionOrder>,
 }
 
@@ -20,14 +20,14 @@ impl Rewrite {
     /// 0A000 when compression is not enabled.
     pub fn try_new(maintenance: Maintenance, chunk: ChunkRef, table: &Table) -> Result<Self, Refusal> {
         let order = table.hypertable().and_then(|hypertable| order_of(table, hypertable));
-        // What was compressed can be decompressed whatever the settings are by now.
+        // A compressed chunk can be decompressed even if compression was disabled since.
         if order.is_none() && maintenance != Maintenance::Decompress {
             return Err(Refusal::catalog("0A000", format!("compression not enabled on \"{}\"", table.name)));
         }
         Ok(Self { maintenance, chunk, order })
     }
 
-    /// Runs on the shard. Answered when the new segments are in the manifest.
+    /// Runs the rewrite on the shard. Returns when the manifest lists the new segments.
     pub async fn run(self, shard: Shard) -> Result<Maintained, Refusal> {
         let ChunkRef { chunk, epoch } = self.chunk;
         let before = shard.chunk_sizes(chunk);
@@ -49,7 +49,7 @@ impl Rewrite {
     }
 }
 
-/// What the chunks take. One that has no files yet takes nothing.
+/// Sizes of the chunks. A chunk without files has size 0.
 pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkSizes)> {
     let of = |chunk: &ChunkId| {
         let sizes = shard.chunk_sizes(*chunk).map(|sizes| wire::ChunkSizes {
@@ -67,7 +67,7 @@ pub fn sizes_on(shard: &Shard, chunks: &[ChunkId]) -> Vec<(ChunkId, wire::ChunkS
     chunks.iter().map(of).collect()
 }
 
-/// The settings as positions in the table. Without segment-by columns the space key tells series apart.
+/// The compression settings as positions in the table. Without segment-by columns, the space key separates the series.
 fn order_of(table: &Table, hypertable: &Hypertable) -> Option<CompressionOrder> {
     let settings = hypertable.compression.as_ref()?;
     let position = |column: ColumnId| table.schema.position_of(column);
@@ -116,12 +116,16 @@ mod tests {
                 id: 1,
                 time_column: ColumnId(3),
                 chunk_interval_us: 1,
+                past_intervals: vec![],
                 space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
                 compression,
             }),
             group: GroupId(1),
             replication_factor: 1,
             created: CatalogVersion(1),
+            constraints: vec![],
+            last_column: ColumnId(9),
+            generated: vec![],
         }
     }
 

@@ -107,13 +107,13 @@ impl datafusion::catalog::TableProvider for LeafTable {
     async fn scan(
         &self,
         _session: &dyn datafusion::catalog::Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _filters: &[datafusion::logical_expr::Expr],
         _limit: Option<usize>,
     ) -> datafusion::error::Result<Arc<dyn ExecutionPlan>> {
         let leaf = meridian_fragment::leaf_of(&self.0).unwrap();
         let all = || (0..leaf.table_schema().fields().len()).collect();
-        let projection = projection.cloned().unwrap_or_else(all);
+        let projection = projection.map_or_else(all, <[usize]>::to_vec);
         let schema = Arc::clone(leaf.table_schema());
         let version = leaf.schema_version();
         Ok(Arc::new(meridian_fragment::ChunkScanExec::try_new(leaf.table(), version, schema, projection, vec![])?))

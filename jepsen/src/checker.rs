@@ -1,31 +1,31 @@
-//! Says whether a history of appends keeps the promises: nothing acknowledged is lost or doubled, a statement is atomic,
-//! and a read sees everything that was acknowledged before it began.
+//! Checks a history of appends. No acknowledged append may be lost or duplicated, each statement must be atomic, and a
+//! read must see everything that was acknowledged before it began.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use crate::history::{Event, OpId, Told};
 
-/// What a history came to.
+/// The result of a check.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
     pub acknowledged: usize,
     pub refused: usize,
     pub unknown: usize,
     pub reads: usize,
-    /// Broken promises, in words.
+    /// Descriptions of all violations.
     pub violations: Vec<String>,
 }
 
-/// Checks all events; the last read must have been made after all appends ended.
+/// Checks all events. The last read must have begun after the end of all appends.
 #[must_use]
 pub fn check(events: &[Event]) -> Verdict {
     let mut verdict = Verdict::default();
     let mut sizes: BTreeMap<OpId, i64> = BTreeMap::new();
     let mut acknowledged: BTreeSet<OpId> = BTreeSet::new();
     let mut refused: BTreeSet<OpId> = BTreeSet::new();
-    // What each open read must see: everything acknowledged before it began.
+    // For each open read, the appends that were acknowledged before it began.
     let mut due: BTreeMap<usize, BTreeSet<OpId>> = BTreeMap::new();
-    // What some read has shown must be shown by every read that begins later.
+    // Appends that some read has shown. Every later read must show them, too.
     let mut shown: BTreeSet<OpId> = BTreeSet::new();
     for event in events {
         match event {

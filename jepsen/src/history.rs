@@ -1,18 +1,18 @@
-//! What clients asked and what they were told, in the order in which it happened.
+//! The requests of all clients and their answers, in the order of events.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};
 
-/// An append: its number is in every row that it writes.
+/// Number of an append. Each of its rows contains it.
 pub type OpId = i64;
 
-/// What a client knows of an append that has ended.
+/// The result of an append, as its client knows it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Told {
     Acknowledged,
-    /// An SQLSTATE that means surely not applied.
+    /// An SQLSTATE that guarantees that nothing was applied.
     Refused(String),
-    /// 08007, or the connection broke.
+    /// 08007, or a broken connection.
     Unknown(String),
 }
 
@@ -30,14 +30,14 @@ pub enum Event {
     ReadInvoked {
         read: usize,
     },
-    /// Rows per append, in one snapshot.
+    /// The number of rows for each append, from one snapshot.
     ReadEnded {
         read: usize,
         rows: BTreeMap<OpId, i64>,
     },
 }
 
-/// Events of all clients in one order: an event that is recorded before another one happened before it.
+/// The events of all clients in one order. An event that is recorded before another one also happened before it.
 #[derive(Debug, Default)]
 pub struct History(Mutex<Vec<Event>>);
 
@@ -52,7 +52,7 @@ impl History {
     }
 }
 
-/// Sorts a failure by what its SQLSTATE promises: 40001, 53xxx, 57P0x mean surely not applied (R25).
+/// Classifies a failure by its SQLSTATE: 40001, 53xxx and 57P0x guarantee that nothing was applied (R25).
 #[must_use]
 pub fn told_of(sqlstate: Option<&str>, message: &str) -> Told {
     match sqlstate {

@@ -1,5 +1,5 @@
-//! A cluster of real processes on loopback, in a temporary folder. Ports are given by the system at the first start and
-//! kept over restarts. Everything ends with the lab.
+//! A cluster of real processes on loopback, in a temporary folder. The system chooses the ports at the first start, and
+//! restarts keep them. All processes end with the lab.
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
@@ -13,11 +13,11 @@ use tokio_postgres::{Client, NoTls};
 
 use crate::Error;
 
-/// Longest time for a node or the cluster to come up.
+/// Longest wait for a node or the cluster to be ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PAUSE: Duration = Duration::from_millis(20);
 
-/// How many nodes of each role.
+/// Number of nodes for each role.
 #[derive(Clone, Copy, Debug)]
 pub struct Shape {
     pub access: usize,
@@ -30,12 +30,12 @@ pub struct Lab {
     nodes: Vec<LabNode>,
 }
 
-/// One process, running or not.
+/// A node whose process may be running or not.
 pub struct LabNode {
     pub name: String,
     pub role: &'static str,
     child: Option<Child>,
-    /// Addresses given at the first start.
+    /// Addresses, chosen at the first start.
     sql: String,
     cluster: String,
     admin: String,
@@ -57,7 +57,7 @@ impl Lab {
             lab.add_node("data", format!("dn{number}"), access.clone())?;
         }
         lab.wait_ready().await?;
-        // The first access node learns of the others when it is started again.
+        // The first access node had nothing to join. After a restart it uses these addresses.
         lab.nodes[0].join = access;
         Ok(lab)
     }
@@ -73,13 +73,13 @@ impl Lab {
         self.folder.path().join(&self.nodes[node].name)
     }
 
-    /// What a node wrote to stderr.
+    /// The node's output on stderr.
     #[must_use]
     pub fn log(&self, node: usize) -> String {
         std::fs::read_to_string(self.log_path(node)).unwrap_or_default()
     }
 
-    /// Ends a node at once, as a power cut would its process. Nothing when it is not running.
+    /// Kills a node's process, as a power cut would. Does nothing if it is not running.
     pub fn kill(&mut self, node: usize) -> Result<(), Error> {
         if let Some(mut child) = self.nodes[node].child.take() {
             child.kill()?;
@@ -88,7 +88,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Starts a killed node again, with its folder and addresses.
+    /// Starts a killed node again with the same folder and addresses.
     pub fn restart(&mut self, node: usize) -> Result<(), Error> {
         if self.nodes[node].child.is_none() {
             self.spawn(node)?;
@@ -96,7 +96,7 @@ impl Lab {
         Ok(())
     }
 
-    /// Waits until every running node says that it is ready.
+    /// Waits until every running node reports that it is ready.
     pub async fn wait_ready(&mut self) -> Result<(), Error> {
         let deadline = Instant::now() + START_TIMEOUT;
         for index in 0..self.nodes.len() {
@@ -126,7 +126,7 @@ impl Lab {
         self.nodes.iter().filter(|node| node.role == "access").map(|node| node.sql.clone()).collect()
     }
 
-    /// Index of the node that leads the meta group, by its own word.
+    /// Index of the access node that leads the meta group, according to the cluster's status.
     pub fn meta_leader(&self) -> Result<Option<usize>, Error> {
         let addresses: Vec<&str> =
             self.nodes.iter().filter(|n| n.role == "access" && n.child.is_some()).map(|n| n.cluster.as_str()).collect();
@@ -205,7 +205,7 @@ impl Drop for Lab {
     fn drop(&mut self) {
         for node in &mut self.nodes {
             if let Some(child) = &mut node.child {
-                // A child that is gone already is what is wanted.
+                // An error means that the process has already ended.
                 let _ = child.kill();
                 let _ = child.wait();
             }
@@ -213,18 +213,18 @@ impl Drop for Lab {
     }
 }
 
-/// Connects to an SQL address; the connection runs in the background and ends with the client.
+/// Connects to an SQL address. The connection runs in the background and ends with the client.
 pub async fn connect(address: &str) -> Result<Client, Error> {
     let url = format!("postgresql://meridian@{address}/meridian?connect_timeout=2");
     let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
-    // A broken connection is seen by the statement that runs on it.
+    // The statement that uses a broken connection reports its error.
     tokio::spawn(async move {
         let _ = connection.await;
     });
     Ok(client)
 }
 
-/// The binary under test: `MERIDIAN_BIN`, else the sibling in the target folder.
+/// The binary under test: `MERIDIAN_BIN`, or the one in the same target folder.
 fn binary() -> Result<PathBuf, Error> {
     if let Some(path) = std::env::var_os("MERIDIAN_BIN") {
         return Ok(path.into());
@@ -234,13 +234,13 @@ fn binary() -> Result<PathBuf, Error> {
     found.ok_or_else(|| format!("no meridian binary beside {}; set MERIDIAN_BIN", Path::new(&own).display()).into())
 }
 
-/// The line with the addresses that a node prints when it listens.
+/// Reads the first line of a node's output, which has its addresses.
 fn first_line(child: &mut Child) -> Result<Value, Error> {
     let stdout = child.stdout.take().ok_or("no standard output")?;
     let mut lines = std::io::BufReader::new(stdout);
     let mut line = String::new();
     std::io::BufRead::read_line(&mut lines, &mut line)?;
-    // What it prints later must not fill the pipe.
+    // Further output is discarded. Otherwise it would fill the pipe and block the node.
     std::thread::spawn(move || std::io::copy(&mut lines, &mut std::io::sink()));
     Ok(serde_json::from_str(&line)?)
 }

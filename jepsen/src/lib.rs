@@ -1,7 +1,7 @@
-//! Real processes of the binary under faults, and checks of what clients saw.
+//! Tests the real binary under faults, and checks what its clients saw.
 //!
-//! The story: a `lab` is a cluster of processes on loopback; a `workload` drives clients against it and writes a
-//! `history`; a `nemesis` kills and restarts nodes meanwhile; the `checker` says whether the history keeps the promises.
+//! `lab` is a cluster of processes on loopback. `workload` runs clients against it and records a `history`. Meanwhile
+//! `nemesis` kills and restarts nodes. At the end, `checker` tells whether the history keeps the promises.
 
 pub mod checker;
 pub mod history;
@@ -9,5 +9,5 @@ pub mod lab;
 pub mod nemesis;
 pub mod workload;
 
-/// Any failure of the lab itself ends the run.
+/// A failure of the test environment, which ends the run.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;

@@ -9,12 +9,12 @@ use rand_chacha::ChaCha8Rng;
 use crate::Error;
 use crate::lab::Lab;
 
-/// What happens next.
+/// The next fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fault {
     KillOne(usize),
     KillMetaLeader,
-    /// All processes at once, as a power cut does.
+    /// Kills all processes at once, like a power cut.
     KillAll,
 }
 
@@ -28,7 +28,7 @@ impl Nemesis {
         Self { random: ChaCha8Rng::seed_from_u64(seed) }
     }
 
-    /// Picks among `nodes` nodes.
+    /// Chooses a fault for a cluster of `nodes` nodes.
     pub fn pick(&mut self, nodes: usize) -> Fault {
         match self.random.random_range(0..10) {
             0 => Fault::KillAll,
@@ -37,7 +37,7 @@ impl Nemesis {
         }
     }
 
-    /// Lets a fault happen, waits a little, starts what was killed and waits until it serves.
+    /// Kills the victims, waits a while, restarts them, and waits until they are ready.
     pub async fn strike(&mut self, lab: &mut Lab, fault: &Fault) -> Result<(), Error> {
         let victims: Vec<usize> = match fault {
             Fault::KillOne(node) => vec![*node],
@@ -47,7 +47,7 @@ impl Nemesis {
         for victim in &victims {
             lab.kill(*victim)?;
         }
-        // A fault lasts a random while: shorter than an election, or longer.
+        // The pause before the restart is random. It may be shorter or longer than an election.
         let pauses: [u64; 4] = [0, 100, 800, 2500];
         let pause = pauses.choose(&mut self.random).copied().unwrap_or(0);
         tokio::time::sleep(Duration::from_millis(pause)).await;

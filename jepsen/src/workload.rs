@@ -1,5 +1,5 @@
-//! Appends: every client writes statements of a few rows over several chunks, each row with the append's number, by
-//! INSERT, by COPY, or by several INSERTs in a transaction; readers count rows per append in one snapshot.
+//! The workload of appends. Each append writes a few rows to several chunks, by INSERT, by COPY, or by several INSERTs
+//! in a transaction. Every row contains the append's number. Readers count the rows of each append in one snapshot.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,13 +14,13 @@ use crate::Error;
 use crate::history::{Event, History, OpId, Told, told_of};
 use crate::lab::connect;
 
-/// Rows of an append: they lie in several slots and two intervals.
+/// Rows of an append. They are spread over several slots and two chunk intervals.
 const ROWS: i64 = 12;
-/// Longest wait for one statement; a client that hears nothing does not know.
+/// Timeout for one statement. After it, the outcome is unknown to the client.
 const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// Shared by all clients of a run.
+/// State that all clients of a run share.
 pub struct Appends {
     pub history: History,
     addresses: Vec<String>,
@@ -30,7 +30,7 @@ pub struct Appends {
 }
 
 impl Appends {
-    /// Makes the table.
+    /// Creates the table.
     pub async fn create(addresses: Vec<String>) -> Result<Arc<Self>, Error> {
         let client = connect(&addresses[0]).await?;
         client
@@ -50,7 +50,7 @@ impl Appends {
         self.stop.store(true, Ordering::Relaxed);
     }
 
-    /// Appends until stopped; a client that lost its connection goes to the next access node.
+    /// Appends until the run is stopped. After a lost connection, the client uses the next access node.
     pub async fn write(self: Arc<Self>, number: usize) {
         let mut turn = number;
         while !self.stop.load(Ordering::Relaxed) {
@@ -78,7 +78,7 @@ impl Appends {
         }
     }
 
-    /// Reads until stopped.
+    /// Reads until the run is stopped.
     pub async fn read(self: Arc<Self>, number: usize) {
         let mut turn = number;
         while !self.stop.load(Ordering::Relaxed) {
@@ -99,7 +99,7 @@ impl Appends {
         }
     }
 
-    /// One read of everything; the last one of a run is the final word.
+    /// Reads the whole table once. The last read of a run decides whether rows were lost.
     pub async fn read_once(&self, client: &Client) -> Result<(), Error> {
         let read = self.next_read.fetch_add(1, Ordering::Relaxed);
         self.history.record(Event::ReadInvoked { read });
@@ -126,7 +126,7 @@ async fn append(client: &Client, op: OpId) -> Result<(), tokio_postgres::Error> 
             client.batch_execute("BEGIN").await?;
             for (from, upto) in [(0, ROWS / 2), (ROWS / 2, ROWS)] {
                 if let Err(error) = client.batch_execute(&insert(op, from, upto)).await {
-                    // The statement's own refusal is what the client was told; the rollback may find no connection.
+                    // The client has got the error of its statement. The rollback may fail if the connection is lost.
                     let _ = client.batch_execute("ROLLBACK").await;
                     return Err(error);
                 }
@@ -141,7 +141,7 @@ fn insert(op: OpId, from: i64, upto: i64) -> String {
     format!("INSERT INTO appends VALUES {}", rows.join(", "))
 }
 
-/// Two chunk intervals.
+/// Times in two different chunk intervals.
 fn time(n: i64) -> &'static str {
     if n % 2 == 0 { "2024-01-03 00:00:00+00" } else { "2024-01-13 00:00:00+00" }
 }

@@ -1,5 +1,5 @@
-//! Appends to a cluster of real processes while nodes are killed: nothing acknowledged is lost or doubled, statements
-//! are atomic, reads see what was acknowledged before them.
+//! Clients append to a cluster of real processes while nodes are killed. No acknowledged append is lost or duplicated,
+//! statements are atomic, and reads see everything that was acknowledged before them.
 
 use std::time::{Duration, Instant};
 
@@ -11,7 +11,7 @@ use jepsen::workload::Appends;
 const WRITERS: usize = 4;
 const READERS: usize = 1;
 
-/// Lets the faults happen one after the other under load, then reads everything once more.
+/// Causes the faults one after another under load, then reads everything.
 async fn run(shape: Shape, faults: Vec<Fault>, seed: u64) {
     println!("seed {seed}, faults {faults:?}");
     let mut lab = Lab::start(shape).await.unwrap();
@@ -36,7 +36,7 @@ async fn run(shape: Shape, faults: Vec<Fault>, seed: u64) {
     assert!(verdict.violations.is_empty(), "{:#?}", verdict.violations);
 }
 
-/// The last word: a read after everything has ended, within a deadline.
+/// Reads everything after all clients have ended. Retries until a deadline.
 async fn final_read(lab: &Lab, appends: &Appends) {
     let deadline = Instant::now() + Duration::from_secs(30);
     loop {

@@ -1,27 +1,42 @@
 //! Channels by address. An address served in this process is reached through memory, by the same gRPC service.
+//!
+//! Rows of scans have connections of their own, so that calls never wait behind rows that nobody reads. The HTTP/2
+//! window of a connection never fills; the windows of its streams bound the memory for unread rows, and are counted
+//! here.
 
 use std::collections::HashMap;
 use std::io;
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
 use tokio::io::DuplexStream;
-use tokio::sync::mpsc;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
 use tokio_stream::Stream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
 use super::local::{LocalDataNode, LocalMember, WeakDataNode, WeakMember};
 
-/// Longest message between nodes: a piece of rows with its header, or a catalog.
+/// Longest message between nodes: a piece of rows with its header.
 pub const MESSAGE_BYTES_MAX: usize = 80 << 20;
-/// HTTP/2 window of a stream. 8 MiB x a few pieces in flight keep a 25 GbE link busy at 1 ms round trip.
+/// Longest message that holds a whole catalog: ten million chunks of 100 bytes.
+pub const CATALOG_BYTES_MAX: usize = 1 << 30;
+/// HTTP/2 window of a call. 8 MiB x a few pieces in flight keep a 25 GbE link busy at 1 ms round trip.
 pub const STREAM_WINDOW_BYTES: u32 = 8 << 20;
-/// HTTP/2 window of a connection.
-pub const CONNECTION_WINDOW_BYTES: u32 = 32 << 20;
+/// HTTP/2 window of a connection: the largest there is. Unread bytes of every stream count against it, so a smaller
+/// window would let a few unread streams stop all others.
+pub const CONNECTION_WINDOW_BYTES: u32 = (1 << 31) - 1;
+/// Requests in flight on a connection. Scans whose clients do not read are among them.
+pub const STREAMS_MAX: u32 = 1 << 16;
+/// Window of a scan while few scans run: 2 MiB bring 2 GB/s at 1 ms round trip.
+const WIDE_WINDOW_BYTES: u32 = 2 << 20;
+/// Scans with a wide window at a time. 64 x 2 MiB = 128 MiB of unread rows.
+const WIDE_WINDOWS_MAX: usize = 64;
+/// Window of every further scan. 1,000 clients that do not read, on 8 shards each, hold 500 MiB.
+const NARROW_WINDOW_BYTES: u32 = 64 << 10;
 /// Bytes buffered between the two halves of an in-process connection.
 const DUPLEX_BYTES: usize = 1 << 20;
 /// In-process connections waiting to be accepted.
@@ -30,15 +45,38 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const KEEP_ALIVE: Duration = Duration::from_secs(5);
 
 /// A pool of channels, shared by all clones. Channels connect when first used and reconnect by themselves.
-#[derive(Clone, Default)]
-pub struct Channels(Arc<Mutex<Pool>>);
+#[derive(Clone)]
+pub struct Channels {
+    pool: Arc<Mutex<Pool>>,
+    wide_windows: Arc<Semaphore>,
+}
+
+/// The kind of traffic on a connection. Each kind has its own connection to an address.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Traffic {
+    Calls,
+    WideScans,
+    NarrowScans,
+}
+
+/// A channel for one scan. Dropping it frees its window.
+pub struct ScanChannel {
+    pub channel: Channel,
+    pub window: Option<OwnedSemaphorePermit>,
+}
 
 #[derive(Default)]
 struct Pool {
-    open: HashMap<String, Channel>,
+    open: HashMap<(String, Traffic), Channel>,
     local: HashMap<String, mpsc::Sender<DuplexStream>>,
     data_nodes: HashMap<String, WeakDataNode>,
     members: HashMap<String, WeakMember>,
+}
+
+impl Default for Channels {
+    fn default() -> Self {
+        Self { pool: Arc::default(), wide_windows: Arc::new(Semaphore::new(WIDE_WINDOWS_MAX)) }
+    }
 }
 
 impl Channels {
@@ -47,77 +85,104 @@ impl Channels {
         Self::default()
     }
 
-    /// The channel to the node at `address` (`host:port`).
+    /// The channel for calls to the node at `address` (`host:port`).
     ///
-    /// An address that is no authority gives a channel whose calls fail.
+    /// An invalid address gives a channel whose calls fail.
     #[must_use]
     pub fn channel(&self, address: &str) -> Channel {
-        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(channel) = pool.open.get(address) {
+        self.open(address, Traffic::Calls)
+    }
+
+    /// The channel for a scan at `address`, with a wide window if one is free.
+    #[must_use]
+    pub fn scan_channel(&self, address: &str) -> ScanChannel {
+        let window = Arc::clone(&self.wide_windows).try_acquire_owned().ok();
+        let traffic = if window.is_some() { Traffic::WideScans } else { Traffic::NarrowScans };
+        ScanChannel { channel: self.open(address, traffic), window }
+    }
+
+    fn open(&self, address: &str, traffic: Traffic) -> Channel {
+        let mut pool = self.pool();
+        let key = (address.to_owned(), traffic);
+        if let Some(channel) = pool.open.get(&key) {
             return channel.clone();
         }
         let channel = match pool.local.get(address) {
-            Some(accept) => connect_local(accept.clone()),
-            None => connect(address),
+            Some(accept) => connect_local(accept.clone(), traffic),
+            None => connect(address, traffic),
         };
-        pool.open.insert(address.to_owned(), channel.clone());
+        pool.open.insert(key, channel.clone());
         channel
     }
 
-    /// From now on the data node at `address` is this one, as long as it lives.
+    fn pool(&self) -> MutexGuard<'_, Pool> {
+        self.pool.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Registers the data node that this process serves at `address`. It is called through memory while it lives.
     pub fn set_data_node(&self, address: &str, node: WeakDataNode) {
-        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        pool.data_nodes.insert(address.to_owned(), node);
+        self.pool().data_nodes.insert(address.to_owned(), node);
     }
 
     /// The data node at `address`, if it lives in this process.
     #[must_use]
     pub fn data_node(&self, address: &str) -> Option<Arc<dyn LocalDataNode>> {
-        let pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        pool.data_nodes.get(address).and_then(WeakDataNode::upgrade)
+        self.pool().data_nodes.get(address).and_then(WeakDataNode::upgrade)
     }
 
-    /// From now on the access node at `address` is this one, as long as it lives.
+    /// Registers the access node that this process serves at `address`. It is called through memory while it lives.
     pub fn set_member(&self, address: &str, member: WeakMember) {
-        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        pool.members.insert(address.to_owned(), member);
+        self.pool().members.insert(address.to_owned(), member);
     }
 
     /// The access node at `address`, if it lives in this process.
     #[must_use]
     pub fn member(&self, address: &str) -> Option<Arc<dyn LocalMember>> {
-        let pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        pool.members.get(address).and_then(WeakMember::upgrade)
+        self.pool().members.get(address).and_then(WeakMember::upgrade)
     }
 
-    /// From now on `address` is served in this process: the listener is handed to the server beside its TCP listener.
+    /// Serves `address` in this process. The server takes the listener beside its TCP listener.
     #[must_use]
     pub fn listen_local(&self, address: &str) -> LocalListener {
         let (sender, receiver) = mpsc::channel(LOCAL_BACKLOG);
-        let mut pool = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        pool.open.remove(address);
+        let mut pool = self.pool();
+        pool.open.retain(|(known, _), _| known != address);
         pool.local.insert(address.to_owned(), sender);
         LocalListener(receiver)
     }
 }
 
-fn endpoint(uri: Uri) -> Endpoint {
+impl Traffic {
+    fn window_bytes(self) -> u32 {
+        match self {
+            Self::Calls => STREAM_WINDOW_BYTES,
+            Self::WideScans => WIDE_WINDOW_BYTES,
+            Self::NarrowScans => NARROW_WINDOW_BYTES,
+        }
+    }
+}
+
+fn endpoint(uri: Uri, traffic: Traffic) -> Endpoint {
     Endpoint::from(uri)
         .connect_timeout(CONNECT_TIMEOUT)
         .tcp_nodelay(true)
-        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_stream_window_size(traffic.window_bytes())
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
+        // h2 counts rows for a canceled scan that it has forgotten as errors of the peer. Too many of them would end
+        // the connection, and with it the scans of all other clients.
+        .http2_max_concurrent_reset_streams(STREAMS_MAX as usize)
+        .http2_max_local_error_reset_streams(None)
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
         .keep_alive_while_idle(true)
 }
 
-fn connect(address: &str) -> Channel {
+fn connect(address: &str, traffic: Traffic) -> Channel {
     let uri = format!("http://{address}").parse().unwrap_or_else(|_| Uri::from_static("http://invalid.invalid:1"));
-    endpoint(uri).connect_lazy()
+    endpoint(uri, traffic).connect_lazy()
 }
 
-fn connect_local(accept: mpsc::Sender<DuplexStream>) -> Channel {
+fn connect_local(accept: mpsc::Sender<DuplexStream>, traffic: Traffic) -> Channel {
     let connector = service_fn(move |_: Uri| {
         let accept = accept.clone();
         async move {
@@ -127,10 +192,10 @@ fn connect_local(accept: mpsc::Sender<DuplexStream>) -> Channel {
             Ok::<_, io::Error>(TokioIo::new(near))
         }
     });
-    endpoint(Uri::from_static("http://local")).connect_with_connector_lazy(connector)
+    endpoint(Uri::from_static("http://local"), traffic).connect_with_connector_lazy(connector)
 }
 
-/// In-process connections as they come in; for tonic's `serve_with_incoming`.
+/// Incoming in-process connections, for tonic's `serve_with_incoming`.
 pub struct LocalListener(mpsc::Receiver<DuplexStream>);
 
 impl Stream for LocalListener {
@@ -138,5 +203,21 @@ impl Stream for LocalListener {
 
     fn poll_next(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Self::Item>> {
         self.0.poll_recv(cx).map(|stream| stream.map(Ok))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn scans_beyond_the_wide_windows_get_narrow_ones_and_none_is_refused() {
+        let channels = Channels::new();
+        let mut scans: Vec<_> = (0..WIDE_WINDOWS_MAX + 10).map(|_| channels.scan_channel("127.0.0.1:1")).collect();
+        assert_eq!(scans.iter().filter(|scan| scan.window.is_some()).count(), WIDE_WINDOWS_MAX);
+        assert!(scans.pop().is_some_and(|scan| scan.window.is_none()));
+        scans.remove(0);
+        assert!(channels.scan_channel("127.0.0.1:1").window.is_some(), "a scan that ended gives its window back");
+        assert_eq!(channels.pool().open.len(), 2, "one connection for each width");
     }
 }

@@ -1,5 +1,5 @@
-//! The core of a transaction's coordinator: which chunk holds what, who decides, and with which floor for the commit
-//! timestamp. No I/O, clock or randomness; the runner in `transaction` sends what it says.
+//! The core of a transaction's coordinator. It knows the stages of each chunk, the decision holder, and the lower bound
+//! of the commit timestamp. No I/O, clock or randomness: the runner in `transaction` sends the messages.
 
 use std::collections::BTreeMap;
 
@@ -9,17 +9,20 @@ use meridian_proto::{ChunkId, Ts};
 pub struct Coordinator {
     /// Pieces sent to each participant.
     pieces: BTreeMap<ChunkId, u32>,
-    /// The first participant; it decides (R11).
+    /// The decision holder: the first participant (R11).
     holder: Option<ChunkId>,
-    /// Greatest of the own snapshots and every stage acknowledgement's `max_read` (R4).
+    /// Lower bound of the commit timestamp: the greatest of the transaction's snapshots and the `max_read` of every
+    /// acknowledged stage (R4).
     floor: Ts,
-    /// Set when the whole transaction went in one phase.
+    /// Commit timestamp of a transaction that was committed in one phase.
     one_phase: Option<Ts>,
-    /// Stages that were sent and not acknowledged.
+    /// Stages that were sent and are neither acknowledged nor refused.
     unacknowledged: usize,
+    /// Stages per chunk that were refused and are surely not staged.
+    refused: BTreeMap<ChunkId, u32>,
 }
 
-/// How a piece of rows is to be sent.
+/// How a piece of rows is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Piece {
     pub chunk: ChunkId,
@@ -28,28 +31,28 @@ pub struct Piece {
     pub holder: Option<ChunkId>,
 }
 
-/// What the holder is asked when the transaction ends.
+/// The request that ends the transaction at its decision holder.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Decide {
     pub holder: ChunkId,
     pub floor: Ts,
     pub participants: Vec<ChunkId>,
-    /// Pieces that the holder must have, to take a commit.
+    /// Pieces that the holder must have staged before it may commit.
     pub pieces: u32,
 }
 
 /// How a transaction ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum End {
-    /// It wrote nothing.
+    /// The transaction wrote nothing.
     Nothing,
-    /// It is committed already.
+    /// The transaction is already committed.
     Committed(Ts),
     Decide(Decide),
 }
 
 impl Coordinator {
-    /// Notes the snapshot of a statement.
+    /// Raises the floor to the snapshot of a statement.
     pub fn note_snapshot(&mut self, snapshot: Ts) {
         self.floor = self.floor.max(snapshot);
     }
@@ -70,24 +73,41 @@ impl Coordinator {
         Piece { chunk, number, holder: Some(holder) }
     }
 
-    /// The only piece of a transaction, committed at once; staged if there were others.
+    /// The only piece of a transaction, committed in one phase. After other pieces it is staged.
     pub fn only(&mut self, chunk: ChunkId) -> Piece {
         if self.has_writes() { self.stage(chunk) } else { Piece { chunk, number: 0, holder: None } }
     }
 
-    /// A stage was acknowledged.
+    /// Notes that a stage was acknowledged.
     pub fn staged(&mut self, max_read: Ts) {
         self.unacknowledged -= 1;
         // R4: the commit timestamp lies above every snapshot that was read at a participant.
         self.floor = self.floor.max(max_read);
     }
 
-    /// The only piece was committed.
+    /// Notes that a stage was refused and surely does not exist.
+    pub fn refused(&mut self, chunk: ChunkId) {
+        self.unacknowledged -= 1;
+        *self.refused.entry(chunk).or_default() += 1;
+    }
+
+    /// Whether every stage is acknowledged or refused.
+    #[must_use]
+    pub fn is_known(&self) -> bool {
+        self.unacknowledged == 0
+    }
+
+    /// Chunks with stages.
+    pub fn participants(&self) -> impl Iterator<Item = ChunkId> + '_ {
+        self.pieces.keys().copied()
+    }
+
+    /// Notes that the only piece was committed.
     pub fn committed_at_once(&mut self, commit: Ts) {
         self.one_phase = Some(commit);
     }
 
-    /// What is asked of the holder to commit, when every stage was acknowledged.
+    /// The request for a commit. Every stage must have been acknowledged or refused.
     #[must_use]
     pub fn end(&self) -> End {
         match (self.one_phase, self.holder) {
@@ -101,7 +121,7 @@ impl Coordinator {
         }
     }
 
-    /// What is asked of the holder to abort; `None` when nothing is staged.
+    /// The request for an abort; `None` when nothing is staged.
     #[must_use]
     pub fn abort(&self) -> Option<Decide> {
         self.holder.map(|holder| self.decide(holder))
@@ -112,7 +132,7 @@ impl Coordinator {
             holder,
             floor: self.floor,
             participants: self.pieces.keys().copied().collect(),
-            pieces: self.pieces.get(&holder).copied().unwrap_or(0),
+            pieces: self.pieces.get(&holder).copied().unwrap_or(0) - self.refused.get(&holder).copied().unwrap_or(0),
         }
     }
 }

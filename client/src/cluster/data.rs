@@ -1,4 +1,4 @@
-//! The data path's calls: to a chunk's primary, with what a failed call leaves open.
+//! Calls of the data path to the node that leads a chunk. An error tells whether the request may have been applied.
 
 use std::error::Error;
 use std::future::Future;
@@ -10,23 +10,31 @@ use meridian_proto::catalog::{Chunk, NodeState};
 use meridian_proto::wire::SealState;
 use meridian_proto::wire::data_node_client::DataNodeClient;
 use meridian_proto::{NodeId, Refusal, WIRE_VERSION, wire};
+use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{ConnectError, Response, Status, Streaming};
 
 use super::Cluster;
-use super::channel::MESSAGE_BYTES_MAX;
+use super::channel::{MESSAGE_BYTES_MAX, ScanChannel};
 use super::local::LocalDataNode;
 use super::view::CatalogView;
 
-/// How long a node that counts as dead, and whose connections stand, is waited for.
+/// Longest wait for a node that the catalog marks as dead while its connections still stand.
 const DEAD_GRACE: Duration = Duration::from_secs(2);
 
-/// A call that failed. `sent` says that the request may have been applied all the same.
+/// A failed call. `sent`: the request may have been applied all the same.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SendError {
     pub refusal: Refusal,
     pub sent: bool,
+}
+
+/// Rows of a fragment that runs at another node.
+pub(super) struct WireRows {
+    messages: Streaming<wire::ScanResponse>,
+    /// The scan's share of the memory for unread rows.
+    _window: Option<OwnedSemaphorePermit>,
 }
 
 impl SendError {
@@ -35,7 +43,7 @@ impl SendError {
     }
 
     pub(super) fn of_status(status: Status) -> Self {
-        // A refusal with details is the node's own word: it did nothing, or says itself that it does not know.
+        // A refusal with details comes from the node itself: it applied nothing, or says that it does not know.
         let answered = !status.details().is_empty();
         let sent = !answered && !never_connected(&status);
         Self { refusal: Refusal::from_status(status), sent }
@@ -86,7 +94,71 @@ impl Cluster {
         self.in_time(node, deadline, client.outcome(request)).await
     }
 
-    /// Has the chunk's primary seal it, at the route of this view, if it holds no row.
+    /// Tells a node that the gateway of these transactions is alive (R13).
+    pub async fn renew(
+        &self,
+        node: NodeId,
+        transactions: Vec<wire::Transaction>,
+        deadline: Instant,
+    ) -> Result<(), SendError> {
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        let request = wire::RenewRequest { wire_version: WIRE_VERSION, transactions };
+        self.in_time(node, deadline, client.renew(request)).await.map(drop)
+    }
+
+    pub async fn lock(
+        &self,
+        node: NodeId,
+        request: wire::LockRequest,
+        deadline: Instant,
+    ) -> Result<wire::LockResponse, SendError> {
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        self.in_time(node, deadline, client.lock(request)).await
+    }
+
+    /// Releases all locks that these transactions hold at a node.
+    pub async fn unlock(
+        &self,
+        node: NodeId,
+        transactions: Vec<wire::Transaction>,
+        deadline: Instant,
+    ) -> Result<(), SendError> {
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        let request = wire::UnlockRequest { wire_version: WIRE_VERSION, transactions };
+        self.in_time(node, deadline, client.unlock(request)).await.map(drop)
+    }
+
+    /// Removes the rows that a transaction has staged in a chunk since a savepoint.
+    pub async fn undo(
+        &self,
+        node: NodeId,
+        request: wire::UndoRequest,
+        deadline: Instant,
+    ) -> Result<wire::UndoResponse, SendError> {
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        self.in_time(node, deadline, client.undo(request)).await
+    }
+
+    /// The transactions at a node that wait for locks, each with those that it waits for.
+    pub async fn waits(&self, node: NodeId, deadline: Instant) -> Result<wire::WaitsResponse, SendError> {
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        let request = wire::WaitsRequest { wire_version: WIRE_VERSION };
+        self.in_time(node, deadline, client.waits(request)).await
+    }
+
+    /// How a transaction ended, as far as any chunk of the node knows.
+    pub async fn recall(
+        &self,
+        node: NodeId,
+        transaction: wire::Transaction,
+        deadline: Instant,
+    ) -> Result<wire::OutcomeResponse, SendError> {
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        let request = wire::RecallRequest { wire_version: WIRE_VERSION, transaction: Some(transaction) };
+        self.in_time(node, deadline, client.recall(request)).await
+    }
+
+    /// Asks the chunk's primary to seal the chunk if it is empty, with the epoch of this view.
     pub async fn seal(&self, view: &CatalogView, chunk: &Chunk, deadline: Instant) -> Result<SealState, SendError> {
         let mut client = self.data_node(chunk.primary).map_err(SendError::unsent)?;
         let request = wire::SealRequest {
@@ -97,22 +169,20 @@ impl Cluster {
         self.in_time(chunk.primary, deadline, client.seal(request)).await.map(|response| response.state())
     }
 
-    pub(super) async fn start_scan(
-        &self,
-        node: NodeId,
-        request: wire::ScanRequest,
-    ) -> Result<Streaming<wire::ScanResponse>, Refusal> {
-        let mut client = self.data_node(node)?;
-        self.unless_down(node, client.scan(request)).await.map(Response::into_inner)
+    pub(super) async fn start_scan(&self, node: NodeId, request: wire::ScanRequest) -> Result<WireRows, Refusal> {
+        let ScanChannel { channel, window } = self.channels.scan_channel(&self.address_of(node)?);
+        let mut client = client_over(channel);
+        let messages = self.unless_down(node, client.scan(request)).await?.into_inner();
+        Ok(WireRows { messages, _window: window })
     }
 
-    /// What comes next of a fragment that runs at `node`.
+    /// The next message of a fragment that runs at `node`.
     pub(super) async fn next_of_scan(
         &self,
         node: NodeId,
-        rows: &mut Streaming<wire::ScanResponse>,
+        rows: &mut WireRows,
     ) -> Result<Option<wire::ScanResponse>, Refusal> {
-        self.unless_down(node, rows.message()).await
+        self.unless_down(node, rows.messages.message()).await
     }
 
     pub async fn data_node_status(
@@ -124,7 +194,7 @@ impl Cluster {
         self.in_time(node, deadline, client.data_node_status(wire::DataNodeStatusRequest {})).await
     }
 
-    /// Rewrites a chunk; the answer may take as long as its rows are many.
+    /// Rewrites a chunk. The time until the answer grows with the number of its rows.
     pub async fn maintain(
         &self,
         node: NodeId,
@@ -145,17 +215,19 @@ impl Cluster {
         self.in_time(node, deadline, client.chunk_sizes(request)).await
     }
 
-    /// The node, if it lives in this process.
+    /// The node, if it runs in this process.
     pub(super) fn local(&self, node: NodeId) -> Option<Arc<dyn LocalDataNode>> {
         self.channels.data_node(&self.catalog.current().node(node)?.address)
     }
 
     fn data_node(&self, node: NodeId) -> Result<DataNodeClient<Channel>, Refusal> {
+        Ok(client_over(self.channels.channel(&self.address_of(node)?)))
+    }
+
+    fn address_of(&self, node: NodeId) -> Result<String, Refusal> {
         let view = self.catalog.current();
-        let node = view.node(node).ok_or_else(|| Refusal::Unavailable(format!("node {node} is not in the catalog")))?;
-        Ok(DataNodeClient::new(self.channels.channel(&node.address))
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
-            .max_encoding_message_size(MESSAGE_BYTES_MAX))
+        let known = view.node(node).map(|known| known.address.clone());
+        known.ok_or_else(|| Refusal::Unavailable(format!("node {node} is not in the catalog")))
     }
 
     async fn in_time<T>(
@@ -175,7 +247,7 @@ impl Cluster {
         }
     }
 
-    /// As [`Self::in_time`], of a node in this process, whose every refusal is its own word.
+    /// Like [`Self::in_time`] for a node in this process. Its refusals always come from the node itself.
     async fn in_time_here<T>(
         &self,
         node: NodeId,
@@ -199,7 +271,8 @@ impl Cluster {
         }
     }
 
-    /// Returns when the node has counted as dead for a while. A node that is only late with its heartbeats is waited for.
+    /// Returns when the node has been marked as dead for [`DEAD_GRACE`]. A node that is only late with its heartbeats
+    /// is given time to recover.
     async fn down(&self, node: NodeId) -> Refusal {
         let mut views = self.catalog.subscribe();
         loop {
@@ -207,14 +280,14 @@ impl Cluster {
             let lives_again = async { views.wait_for(|view| !is_dead(view, node)).await.is_ok() };
             match tokio::time::timeout(DEAD_GRACE, lives_again).await {
                 Ok(true) if has_died => {}
-                // The catalog is no longer followed: nobody is told dead any more.
+                // The catalog watch has ended, so no further node will be reported as dead.
                 Ok(_) => return std::future::pending().await,
                 Err(_) => return Refusal::NodeDown(format!("{} is down: it does not answer", self.tell(node))),
             }
         }
     }
 
-    /// What a connection says of its failure does not name whom it led to.
+    /// Adds the node's name to the refusal: a connection error does not say which node it belongs to.
     fn error_of(&self, node: NodeId, status: Status) -> SendError {
         let answered = !status.details().is_empty();
         let error = SendError::of_status(status);
@@ -238,11 +311,17 @@ impl Cluster {
     }
 }
 
+fn client_over(channel: Channel) -> DataNodeClient<Channel> {
+    DataNodeClient::new(channel)
+        .max_decoding_message_size(MESSAGE_BYTES_MAX)
+        .max_encoding_message_size(MESSAGE_BYTES_MAX)
+}
+
 fn is_dead(view: &CatalogView, node: NodeId) -> bool {
     view.node(node).is_some_and(|node| node.state == NodeState::Dead)
 }
 
-/// Whether there was no connection over which anything could be sent.
+/// Whether the connection was never established, so that nothing can have been sent.
 fn never_connected(status: &Status) -> bool {
     let mut source: Option<&(dyn Error + 'static)> = Some(status);
     while let Some(error) = source {

@@ -1,4 +1,5 @@
-//! The meta group as its clients see it: one leader, found by asking any member, and again when it changed.
+//! The client of the meta group. Only the leader answers most calls; any member names it, and it is looked up again
+//! after a change.
 
 use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -12,17 +13,17 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-use super::channel::{Channels, MESSAGE_BYTES_MAX};
+use super::channel::{CATALOG_BYTES_MAX, Channels, MESSAGE_BYTES_MAX};
 use super::data::SendError;
 
 /// Longest wait for one member's answer before the next is asked.
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
-/// Longest wait of a call that waiting statements share.
+/// Longest timestamp call. Waiting statements share one call.
 const TIMESTAMP_TIMEOUT: Duration = Duration::from_secs(10);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
-/// Asks the meta group. Cheap to clone; clones share what they know of the leader.
+/// Asks the meta group. Cheap to clone; all clones share the known leader.
 #[derive(Clone)]
 pub struct MetaClient(Arc<Inner>);
 
@@ -36,7 +37,7 @@ struct Inner {
 struct Members {
     addresses: Vec<String>,
     leader: Option<String>,
-    /// Whom to ask next while no leader is known.
+    /// Index of the member that is asked next while no leader is known.
     next: usize,
 }
 
@@ -58,7 +59,8 @@ impl MetaClient {
     /// `addresses`: node-to-node addresses of some access nodes.
     #[must_use]
     pub fn new(channels: Channels, addresses: Vec<String>) -> Self {
-        // A proposal is told from others by (producer, sequence); a producer is one life of one client.
+        // The group recognizes a repeated proposal by (producer, sequence). A producer number stands for one client
+        // from its start to its end.
         let nanos = SystemTime::now().duration_since(UNIX_EPOCH).map_or(0, |age| age.as_nanos() as u64);
         let producer = (nanos ^ (u64::from(std::process::id()) << 40)).max(1);
         Self(Arc::new(Inner {
@@ -69,13 +71,13 @@ impl MetaClient {
         }))
     }
 
-    /// Addresses of access nodes that are asked.
+    /// Addresses of the known access nodes.
     #[must_use]
     pub fn addresses(&self) -> Vec<String> {
         self.members().addresses.clone()
     }
 
-    /// Also asks these from now on.
+    /// Adds addresses of access nodes.
     pub fn learn_addresses(&self, addresses: impl IntoIterator<Item = String>) {
         let mut members = self.members();
         for address in addresses {
@@ -107,7 +109,8 @@ impl MetaClient {
             })
             .await
             .map_err(|error| match error.refusal {
-                // Also when the leader of now has no space for it: the one before may have taken it.
+                // An earlier leader may have taken the proposal, even if the current leader refuses it because its disk
+                // is full.
                 Refusal::Unavailable(reason) | Refusal::DiskFull(reason) if error.sent => {
                     Refusal::OutcomeUnknown(reason)
                 }
@@ -127,7 +130,7 @@ impl MetaClient {
 
     /// A timestamp with the catalog version that a statement at it needs (R1).
     ///
-    /// Callers that wait together share one call, but none joins a call that was sent before it came.
+    /// Waiting callers share one call. No caller joins a call that was sent before the caller came.
     pub async fn timestamp(&self, deadline: Instant) -> Result<(Ts, CatalogVersion), Refusal> {
         let (sender, receiver) = oneshot::channel();
         {
@@ -149,7 +152,7 @@ impl MetaClient {
         loop {
             let waiting = {
                 let mut queue = self.0.timestamps.lock().unwrap_or_else(PoisonError::into_inner);
-                // R1: a call serves those that waited when it was sent; whoever comes later waits for the next.
+                // R1: a call serves the callers that waited when it was sent. Later callers wait for the next call.
                 let waiting: Vec<_> = queue.waiting.drain(..).filter(|sender| !sender.is_closed()).collect();
                 if waiting.is_empty() {
                     queue.in_flight = false;
@@ -159,7 +162,7 @@ impl MetaClient {
             };
             let answer = self.ask_timestamp(Instant::now() + TIMESTAMP_TIMEOUT).await;
             for sender in waiting {
-                // A receiver that is gone has run into its own deadline.
+                // The receiver is gone if its caller's deadline has passed.
                 let _ = sender.send(answer.clone());
             }
         }
@@ -179,14 +182,14 @@ impl MetaClient {
         asked.await.map_err(|error| error.refusal)
     }
 
-    /// From the leader, if it is known and lives in this process.
+    /// A timestamp from the leader, if the leader is known and runs in this process.
     async fn timestamp_here(&self, deadline: Instant) -> Option<(Ts, CatalogVersion)> {
         let leader = self.members().leader.clone()?;
         let member = self.0.channels.member(&leader)?;
         tokio::time::timeout_at(deadline, member.timestamp()).await.ok().flatten()
     }
 
-    /// Asks to come into the cluster. `Unavailable` while it is not initialised.
+    /// Asks for admission to the cluster. `Unavailable` while the cluster is not initialised.
     pub async fn join(&self, request: wire::JoinRequest, deadline: Instant) -> Result<wire::JoinResponse, Refusal> {
         let response = self
             .at_leader(deadline, CALL_TIMEOUT * 4, |mut client| {
@@ -208,7 +211,7 @@ impl MetaClient {
         Ok(response)
     }
 
-    /// Takes a node out of the cluster.
+    /// Removes a node from the cluster.
     pub async fn leave(&self, node: u64, deadline: Instant) -> Result<(), Refusal> {
         let asked = self.at_leader(deadline, CALL_TIMEOUT * 8, |mut client| async move {
             let response = client.leave(wire::LeaveRequest { node }).await?.into_inner();
@@ -220,7 +223,7 @@ impl MetaClient {
         asked.await.map_err(|error| error.refusal)
     }
 
-    /// The status that the leader sees, or, without a leader, that of any member.
+    /// The status as the leader sees it; without a leader, as any member sees it.
     pub async fn status(&self, deadline: Instant) -> Result<wire::StatusResponse, Refusal> {
         let mut last = None;
         let mut backoff = BACKOFF_MIN;
@@ -252,11 +255,11 @@ impl MetaClient {
     #[must_use]
     pub fn client(&self, address: &str) -> WireClient<Channel> {
         WireClient::new(self.0.channels.channel(address))
-            .max_decoding_message_size(MESSAGE_BYTES_MAX)
+            .max_decoding_message_size(CATALOG_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// The member to ask: the leader as far as known, else the members in turn.
+    /// The member to ask: the leader if it is known, else the members in turn.
     #[must_use]
     pub fn pick_member(&self) -> Option<String> {
         let mut members = self.members();
@@ -310,7 +313,7 @@ impl MetaClient {
                         return Err(SendError { refusal: error.refusal, sent });
                     }
                 }
-                // Perhaps it did not even come to a connection, which from here cannot be told.
+                // The call may have timed out before it was connected, but this cannot be told here.
                 Err(_) => {
                     self.forget_leader(&address);
                     sent = true;
@@ -329,7 +332,7 @@ impl MetaClient {
         }
     }
 
-    /// Notes who leads by the word of `asked`.
+    /// Notes the leader that `asked` named.
     fn redirect(&self, asked: &str, leader: String) {
         self.forget_leader(asked);
         if leader.is_empty() || leader == asked {

@@ -1,11 +1,13 @@
-//! What a node needs of the others. Modules in order: channels, meta's client, the catalog view and its watch, the data
-//! path's calls, those within the process, seals, the upkeep of whole chunks, the coordinator's core and its runner.
+//! How a node reaches the others. Modules in order: channels, the meta group's client, the catalog view and its watch,
+//! the data path's calls, calls within the process, seals, maintenance of whole chunks, the coordinator's core and its
+//! runner.
 
 pub mod channel;
 pub mod coordinator;
 pub mod data;
 pub mod local;
 pub mod meta;
+mod open;
 pub mod scan;
 pub mod seal;
 pub mod split;
@@ -20,7 +22,7 @@ pub use local::{Fragment, LocalDataNode, LocalMember, PlanObject, ScanPart, Scan
 pub use meta::MetaClient;
 pub use scan::ScanStream;
 pub use seal::Sealed;
-pub use transaction::{CommitError, Transaction, Transactions};
+pub use transaction::{CommitError, Lock, LockWait, Transaction, Transactions, rows_to_lock};
 pub use upkeep::{ChunkSizes, Maintained, Maintenance};
 pub use view::CatalogView;
 pub use watch::CatalogWatch;

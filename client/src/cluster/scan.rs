@@ -5,29 +5,29 @@ use arrow::datatypes::SchemaRef;
 use futures::TryStreamExt;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::{NodeId, Refusal, wire};
-use tonic::Streaming;
 
 use super::Cluster;
+use super::data::WireRows;
 use super::local::{Fragment, ScanPart, ScanParts};
 
-/// Rows as they come in. Dropping it ends the fragment there.
+/// The incoming rows of a fragment. Dropping the stream ends the fragment at its node.
 pub struct ScanStream {
     cluster: Cluster,
     node: NodeId,
     schema: SchemaRef,
     source: Source,
-    /// Came with rows before it.
+    /// Statistics that came in one message with the last rows. They are returned after the rows.
     statistics: Option<wire::ScanStatistics>,
     bytes: u64,
 }
 
 enum Source {
-    Wire(Box<Streaming<wire::ScanResponse>>),
+    Wire(Box<WireRows>),
     Local(ScanParts),
 }
 
 impl Cluster {
-    /// Runs a fragment, whose rows have that schema. The request comes without its plan.
+    /// Runs a fragment whose rows have this schema. `request` comes without a plan.
     pub async fn scan(
         &self,
         node: NodeId,
@@ -49,7 +49,7 @@ impl Cluster {
 }
 
 impl ScanStream {
-    /// What comes next; `None` when the fragment has ended.
+    /// The next part; `None` after the end of the fragment.
     pub async fn next(&mut self) -> Result<Option<ScanPart>, Refusal> {
         if let Some(statistics) = self.statistics.take() {
             return Ok(Some(ScanPart::Done(statistics)));
@@ -73,14 +73,14 @@ impl ScanStream {
         Ok(Some(ScanPart::Rows(decode_rows(&response.batch, &self.schema)?)))
     }
 
-    /// Bytes of rows that came over the wire so far.
+    /// Bytes of rows that were received over the network.
     #[must_use]
     pub fn bytes(&self) -> u64 {
         self.bytes
     }
 }
 
-/// The node's fields have names of their own.
+/// Replaces the node's schema, whose fields have other names.
 fn with_schema(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, Refusal> {
     let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
     RecordBatch::try_new_with_options(SchemaRef::clone(schema), batch.columns().to_vec(), &options)

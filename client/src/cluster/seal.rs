@@ -1,8 +1,8 @@
-//! Sealing a table's chunks before a catalog change takes them away: a row that was acknowledged while somebody looked
-//! whether there are any must not go with the chunk (R17).
+//! Seals a table's chunks before a catalog change removes them. Without the seal, a row that is acknowledged after the
+//! check for rows would be lost with its chunk (R17).
 //!
-//! A seal holds for the chunk's epoch. The change names the epochs and is refused when one is another by now, so it does
-//! not matter how long ago the seal was made, nor whether its node still lives.
+//! A seal holds for the chunk's epoch. The change names the epochs, and the catalog refuses it if one of them is no
+//! longer current. So neither the age of the seal nor a crash of its node matters.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,22 +18,22 @@ use super::Cluster;
 use super::view::CatalogView;
 
 const RETRY_PAUSE: Duration = Duration::from_millis(20);
-/// Longest time that a seal is ended from here; after that its node ends it.
+/// Longest attempt to end a seal from here. After that the chunk's node ends it.
 const REOPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// What became of the seals of a table.
+/// The result of sealing a table.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Sealed {
-    /// All chunks, with the epochs in which they take no row.
+    /// All chunks are empty and sealed in these epochs.
     Empty(Vec<(ChunkId, Epoch)>),
-    /// There are rows.
+    /// Some chunk has rows.
     Rows,
-    /// There are rows of transactions that are not over.
+    /// Some chunk has rows of open transactions.
     Undecided,
 }
 
 impl Cluster {
-    /// Seals all chunks of a table as of a view at least as new as `version`. Unless all hold no row, none stays sealed.
+    /// Seals all chunks of a table, by a view at least as new as `version`. If any chunk has rows, none stays sealed.
     ///
     /// # Errors
     /// When a primary does not answer before `deadline`.
@@ -64,7 +64,7 @@ impl Cluster {
         Ok(Sealed::Empty(sealed))
     }
 
-    /// By ever newer routes, until the primary answers.
+    /// Seals one chunk. Each attempt uses a newer route, until the primary answers.
     async fn seal_chunk(
         &self,
         mut view: Arc<CatalogView>,
@@ -75,7 +75,7 @@ impl Cluster {
             let chunk = view.chunk(id).ok_or_else(|| Refusal::Conflict(format!("chunk {id} was dropped")))?;
             let refusal = match self.seal(&view, chunk, deadline).await {
                 Ok(state) => return Ok((state, chunk.epoch)),
-                // A seal that nobody heard of harms nobody: its node ends it.
+                // A seal whose acknowledgement was lost does no harm: the chunk's node ends it.
                 Err(error) => error.refusal,
             };
             if !refusal.is_routing() || Instant::now() + RETRY_PAUSE >= deadline {
@@ -83,13 +83,13 @@ impl Cluster {
             }
             debug!(chunk = %id, error = %refusal, "sealing again");
             let next = CatalogVersion(view.version().0 + 1);
-            // A newer view or the end of the pause: either is a reason to ask again.
+            // Ask again as soon as a newer view arrives, or after the pause.
             let _ = self.catalog.wait_for(next, Instant::now() + RETRY_PAUSE).await;
             view = self.catalog.current();
         }
     }
 
-    /// Ends seals whose change will not come. Nobody waits for it: their nodes end them, too, only later.
+    /// Ends seals in the background when their catalog change is given up. If this fails, their nodes end them later.
     pub fn reopen(&self, sealed: Vec<(ChunkId, Epoch)>) {
         if sealed.is_empty() {
             return;

@@ -37,7 +37,7 @@ pub fn split(table: &Table, batch: &RecordBatch) -> Result<Vec<CellRows>, Refusa
     parts.take(table, batch)
 }
 
-/// Row numbers by cell. The last cell of each slot is remembered, as rows mostly come in time order.
+/// Row numbers by cell. Rows mostly come in time order, so the last cell of each slot is tried first.
 #[derive(Default)]
 struct Parts {
     cells: Vec<(Slot, meridian_proto::TimeRange, Vec<u32>)>,
@@ -114,7 +114,7 @@ fn times(array: &dyn Array, name: &str) -> Result<Vec<TimeUs>, Refusal> {
     Ok(times)
 }
 
-/// A date's midnight; its infinities are time's.
+/// Midnight of a date. An infinite date gives the infinite time of the same sign.
 #[must_use]
 pub fn date_time(days: i32) -> TimeUs {
     match days {
@@ -156,12 +156,16 @@ mod tests {
                 id: 1,
                 time_column: ColumnId(1),
                 chunk_interval_us: 10,
+                past_intervals: vec![],
                 space,
                 compression: None,
             }),
             group: GroupId(1),
             replication_factor: 1,
             created: CatalogVersion(1),
+            constraints: vec![],
+            last_column: ColumnId(9),
+            generated: vec![],
         }
     }
 

@@ -1,12 +1,17 @@
-//! Runs transactions over the data nodes: sends pieces of rows with bounded concurrency, repeats them under the same
-//! identity until they are applied once (R10), asks the holder for the decision (R11), and tells the participants.
+//! Runs transactions over the data nodes. Pieces of rows are sent with bounded concurrency and repeated under the same
+//! identity, so that each is applied once (R10). Then the holder is asked for the decision (R11), and the participants
+//! are told.
 
-use std::collections::BTreeSet;
-use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+mod change;
+mod locks;
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use futures::future::join_all;
+pub use locks::{Lock, LockWait, rows_to_lock};
 use meridian_proto::catalog::{Cell, Chunk, Table};
 use meridian_proto::command::Command;
 use meridian_proto::rows::encode_rows;
@@ -22,18 +27,26 @@ use tracing::{debug, warn};
 use super::Cluster;
 use super::coordinator::{Coordinator, Decide, End, Piece};
 use super::data::SendError;
+use super::open::OpenTransactions;
 use super::split::{CellRows, split};
 use super::view::CatalogView;
 
-/// Longest time that a piece or a decision is repeated before the client hears of it.
+/// Longest time for which a piece or a decision is repeated before the client gets an error.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
-/// Longest time that a holder is asked to abort, or a participant told of a decision; after that it asks the holder.
+/// Longest time for which a holder is asked to abort, or a participant is told of a decision. After that the
+/// participant asks the holder.
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(600);
+/// Interval at which holders hear that the gateway of their open transactions is alive. After three missed renewals
+/// they abort.
+const RENEW_EVERY: Duration = Duration::from_secs(2);
+/// Longest time for which a participant that does not answer delays the release of the transaction's locks.
+const UNLOCK_AFTER: Duration = Duration::from_secs(3);
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(10);
 const RETRY_PAUSE_MAX: Duration = Duration::from_millis(500);
-/// Rows on their way per transaction, in KiB: 32 MiB are two decoded COPY batches of a wide table.
+/// Limit for a transaction's rows in flight, in KiB. 32 MiB are two decoded COPY batches of a wide table.
 const IN_FLIGHT_KIB: usize = 32 << 10;
-/// Pieces of one transaction under way, at most: one for each of thousands of chunks would take all room of their shards.
+/// Limit for a transaction's pieces in flight. A statement with one piece for each of thousands of chunks would fill
+/// the queues of their shards.
 const PIECES_MAX: usize = 128;
 
 /// The transactions of one gateway. Cheap to clone.
@@ -43,18 +56,16 @@ pub struct Transactions(Arc<Inner>);
 struct Inner {
     cluster: Cluster,
     producer: ProducerId,
-    sequence: AtomicU64,
-    /// Sequences that are not settled at every participant; the lowest is the low-water mark (R10).
-    open: Mutex<BTreeSet<u64>>,
+    open: OpenTransactions,
 }
 
 /// Why a transaction is not known to be committed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CommitError {
-    /// Surely not applied.
+    /// The transaction was surely not applied.
     #[error("{0}")]
     Aborted(Refusal),
-    /// Perhaps applied (R25).
+    /// The transaction may have been applied (R25).
     #[error("the outcome of the commit is unknown: {0}")]
     Unknown(Refusal),
 }
@@ -68,7 +79,7 @@ impl From<CommitError> for Refusal {
     }
 }
 
-/// What a statement's writes are made under.
+/// Snapshot, catalog version and command number of a statement that writes.
 #[derive(Clone, Copy, Debug)]
 pub struct StatementStamp {
     pub snapshot: Ts,
@@ -76,30 +87,35 @@ pub struct StatementStamp {
     pub command: CommandId,
 }
 
-/// A transaction with its writes. Dropped without an end, it is aborted in the background.
+/// A transaction with its writes. If it is dropped before it ends, it is aborted in the background.
 pub struct Transaction {
     inner: Arc<Inner>,
     id: TransactionId,
     core: Coordinator,
-    pieces: JoinSet<Result<wire::WriteResponse, Refusal>>,
+    pieces: JoinSet<(ChunkId, Result<wire::WriteResponse, Refusal>)>,
     in_flight: Arc<Semaphore>,
-    /// The first refusal of a piece; the transaction can only be aborted.
+    /// The first refusal of a piece. After it the transaction can only be aborted.
     failed: Option<Refusal>,
+    /// The decision holder that gets renewals, until it has decided.
+    holder: Option<ChunkId>,
+    held: locks::Held,
     ended: bool,
 }
 
 impl Transactions {
-    /// `producer` must be fresh from the catalog ([`Command::AllocateProducer`]): one life of one gateway.
+    /// `producer` must be new, from [`Command::AllocateProducer`]: each start of a gateway needs its own.
     #[must_use]
     pub fn new(cluster: Cluster, producer: ProducerId) -> Self {
-        let inner = Inner { cluster, producer, sequence: AtomicU64::new(1), open: Mutex::default() };
-        Self(Arc::new(inner))
+        let inner = Arc::new(Inner { cluster, producer, open: OpenTransactions::default() });
+        if let Ok(runtime) = tokio::runtime::Handle::try_current() {
+            runtime.spawn(renew(Arc::downgrade(&inner)));
+        }
+        Self(inner)
     }
 
     #[must_use]
     pub fn begin(&self) -> Transaction {
-        let sequence = self.0.sequence.fetch_add(1, Ordering::Relaxed);
-        self.0.open().insert(sequence);
+        let sequence = self.0.open.begin(Instant::now());
         Transaction {
             inner: Arc::clone(&self.0),
             id: TransactionId { producer: self.0.producer, sequence: Sequence(sequence) },
@@ -107,24 +123,46 @@ impl Transactions {
             pieces: JoinSet::new(),
             in_flight: Arc::new(Semaphore::new(IN_FLIGHT_KIB)),
             failed: None,
+            holder: None,
+            held: locks::Held::default(),
             ended: false,
         }
     }
 }
 
+/// Tells the holders of undecided transactions that the gateway is alive, until it shuts down (R13).
+async fn renew(inner: Weak<Inner>) {
+    loop {
+        tokio::time::sleep(RENEW_EVERY).await;
+        let Some(inner) = inner.upgrade() else { return };
+        let view = inner.cluster.catalog.current();
+        let mut by_node: BTreeMap<NodeId, Vec<wire::Transaction>> = BTreeMap::new();
+        for (sequence, holder) in inner.open.undecided() {
+            if let Ok(route) = route(&view, holder) {
+                let transaction = wire::Transaction { producer: inner.producer.0, sequence };
+                by_node.entry(route.node).or_default().push(transaction);
+            }
+        }
+        let deadline = Instant::now() + RENEW_EVERY;
+        let renewals =
+            by_node.into_iter().map(|(node, transactions)| inner.cluster.renew(node, transactions, deadline));
+        for renewed in join_all(renewals).await {
+            if let Err(error) = renewed {
+                debug!(error = %error.refusal, "open transactions not renewed");
+            }
+        }
+    }
+}
+
 impl Inner {
-    fn open(&self) -> std::sync::MutexGuard<'_, BTreeSet<u64>> {
-        self.open.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Every sequence below it is settled everywhere.
-    fn low_water(&self) -> u64 {
-        let next = self.sequence.load(Ordering::Relaxed);
-        self.open().first().copied().unwrap_or(next)
-    }
-
     fn settle(&self, id: TransactionId) {
-        self.open().remove(&id.sequence.0);
+        self.open.settle(id.sequence.0);
+    }
+
+    /// Ends a transaction that has nothing staged.
+    fn close(self: &Arc<Self>, id: TransactionId, held: locks::Held) {
+        self.settle(id);
+        locks::unlock(self, id, Some(held));
     }
 }
 
@@ -142,7 +180,7 @@ impl Transaction {
     /// Stages rows of `table` (all columns, in table order) and waits until they are durable.
     ///
     /// # Errors
-    /// The first refusal; the transaction can only be aborted then.
+    /// The first refusal. After it the transaction can only be aborted.
     pub async fn insert(
         &mut self,
         table: &Arc<Table>,
@@ -154,7 +192,8 @@ impl Transaction {
         Ok(rows)
     }
 
-    /// Stages rows without waiting for them, only for room. [`Self::settle`] waits.
+    /// Sends rows to be staged. This waits only while too many rows are in flight; [`Self::settle`] waits until they
+    /// are durable.
     pub async fn send(
         &mut self,
         table: &Arc<Table>,
@@ -167,15 +206,15 @@ impl Transaction {
             self.core.note_snapshot(stamp.snapshot);
             for (chunk, part) in self.inner.locate(table, &batch, stamp.version).await? {
                 let piece = self.core.stage(chunk);
-                self.start_piece(piece, part.rows, table.schema.version, stamp).await?;
+                self.start_piece(piece, part.rows, None, table.schema.version, stamp).await?;
             }
             self.collect_finished()?;
         }
         Ok(rows)
     }
 
-    /// The last rows of an autocommit statement: when they are all of it and lie in one chunk, they are committed in
-    /// one phase; else they are staged. [`Self::commit`] must follow.
+    /// Writes the last rows of an autocommit statement. If the statement has no other rows and these lie in one chunk,
+    /// they are committed in one phase; otherwise they are staged. [`Self::commit`] must follow.
     pub async fn finish_insert(
         &mut self,
         table: &Arc<Table>,
@@ -202,7 +241,7 @@ impl Transaction {
         }
         for (chunk, part) in parts {
             let piece = self.core.stage(chunk);
-            self.start_piece(piece, part.rows, table.schema.version, stamp).await?;
+            self.start_piece(piece, part.rows, None, table.schema.version, stamp).await?;
         }
         self.settle().await?;
         Ok(rows)
@@ -223,6 +262,10 @@ impl Transaction {
             self.abort().await;
             return Err(if unknown { CommitError::Unknown(refusal) } else { CommitError::Aborted(refusal) });
         }
+        if let Err(refusal) = self.confirm_locks().await {
+            self.abort().await;
+            return Err(CommitError::Aborted(refusal));
+        }
         match self.core.end() {
             End::Nothing => {
                 self.finish();
@@ -233,11 +276,13 @@ impl Transaction {
                 Ok(Some(commit))
             }
             End::Decide(decide) => {
-                // From here on the decision may stand even if this future is dropped: an abort would then be asked of
-                // the holder, which answers with what it decided.
+                // From here on the decision may stand even if this future is dropped. A later abort asks the holder,
+                // which answers with its decision.
                 let commit = self.inner.decide(self.id, &decide, true, Patience::statement()).await?;
                 self.ended = true;
-                tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit));
+                self.inner.open.forget_holder(self.id.sequence.0);
+                let held = std::mem::take(&mut self.held);
+                tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
                 if commit == Ts(0) {
                     return Err(CommitError::Aborted(Refusal::Aborted("by its decision holder".to_owned())));
                 }
@@ -246,23 +291,27 @@ impl Transaction {
         }
     }
 
-    /// Aborts and waits for the holder's word, as long as it is there; the rest goes on in the background.
+    /// Aborts and waits for the holder's answer while its node is up. The rest is done in the background.
     pub async fn abort(mut self) {
         self.pieces.abort_all();
         while self.pieces.join_next().await.is_some() {}
         self.ended = true;
-        let Some(decide) = self.core.abort() else { return self.inner.settle(self.id) };
+        let held = std::mem::take(&mut self.held);
+        let Some(decide) = self.core.abort() else { return self.inner.close(self.id, held) };
         let told = self.inner.decide(self.id, &decide, false, Patience::statement()).await;
         let (inner, id) = (Arc::clone(&self.inner), self.id);
         match told {
-            Ok(outcome) => tokio::spawn(resolve_all(inner, id, decide, outcome)),
-            Err(_) => tokio::spawn(abort_all(inner, id, decide)),
+            Ok(outcome) => {
+                inner.open.forget_holder(id.sequence.0);
+                tokio::spawn(resolve_all(inner, id, decide, outcome, held))
+            }
+            Err(_) => tokio::spawn(abort_all(inner, id, decide, held)),
         };
     }
 
     fn finish(&mut self) {
         self.ended = true;
-        self.inner.settle(self.id);
+        self.inner.close(self.id, std::mem::take(&mut self.held));
     }
 
     fn check_failed(&self) -> Result<(), Refusal> {
@@ -273,17 +322,27 @@ impl Transaction {
         &mut self,
         piece: Piece,
         rows: RecordBatch,
+        deleted: Option<wire::DeletedRows>,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
         let permit = self.room_for(&rows).await?;
+        if let Some(holder) = piece.holder.filter(|holder| self.holder != Some(*holder)) {
+            self.holder = Some(holder);
+            self.inner.open.note_holder(self.id.sequence.0, holder);
+        }
         let (inner, id) = (Arc::clone(&self.inner), self.id);
         self.pieces.spawn(async move {
-            let request = inner.piece_request(id, piece, &rows, schema_version, stamp)?;
-            drop(rows);
-            let response = inner.send_piece(piece, request).await;
+            let response = match inner.piece_request(id, piece, &rows, schema_version, stamp) {
+                Ok(mut request) => {
+                    request.deleted = deleted;
+                    drop(rows);
+                    inner.send_piece(piece, request).await
+                }
+                Err(refusal) => Err(refusal),
+            };
             drop(permit);
-            response
+            (piece.chunk, response)
         });
         Ok(())
     }
@@ -301,14 +360,36 @@ impl Transaction {
         self.check_failed()
     }
 
-    fn note(&mut self, joined: Result<Result<wire::WriteResponse, Refusal>, tokio::task::JoinError>) {
-        let result = joined.unwrap_or_else(|error| Err(Refusal::Unavailable(error.to_string())));
-        match result {
-            Ok(response) => self.core.staged(Ts(response.max_read)),
-            Err(refusal) => {
-                self.failed.get_or_insert(refusal);
+    fn note(&mut self, joined: Result<(ChunkId, Result<wire::WriteResponse, Refusal>), tokio::task::JoinError>) {
+        let refusal = match joined {
+            Ok((_, Ok(response))) => return self.core.staged(Ts(response.max_read)),
+            Ok((chunk, Err(refusal))) => {
+                if is_surely_not_there(&refusal) {
+                    self.core.refused(chunk);
+                }
+                refusal
             }
+            Err(error) => Refusal::Unavailable(error.to_string()),
+        };
+        self.failed.get_or_insert(refusal);
+    }
+
+    /// Rolls back to the state before a command: removes the rows staged since, and clears a refusal since then.
+    ///
+    /// # Errors
+    /// After an error the transaction can only be aborted.
+    pub async fn undo(&mut self, from: CommandId) -> Result<(), Refusal> {
+        while let Some(joined) = self.pieces.join_next().await {
+            self.note(joined);
         }
+        if !self.core.is_known() {
+            return Err(self.failed.clone().unwrap_or_else(|| Refusal::Aborted("a stage may be lost".to_owned())));
+        }
+        self.failed = None;
+        let undone = self.core.participants().map(|chunk| self.inner.undo(self.id, chunk, from));
+        let undone = join_all(undone).await.into_iter().find_map(Result::err);
+        self.failed = undone.map(|error| error.refusal);
+        self.check_failed()
     }
 }
 
@@ -317,19 +398,20 @@ impl Drop for Transaction {
         if self.ended {
             return;
         }
+        let held = std::mem::take(&mut self.held);
         match (self.core.abort(), tokio::runtime::Handle::try_current()) {
             (Some(decide), Ok(runtime)) => {
-                runtime.spawn(abort_all(Arc::clone(&self.inner), self.id, decide));
+                runtime.spawn(abort_all(Arc::clone(&self.inner), self.id, decide, held));
             }
-            // Without a runtime the stages stay undecided until their holder is asked.
+            // Without a runtime nothing can be sent. The stages stay undecided until their holder aborts them.
             (Some(_), Err(_)) => {}
-            (None, _) => self.inner.settle(self.id),
+            (None, _) => self.inner.close(self.id, held),
         }
     }
 }
 
 impl Inner {
-    /// The rows by chunk; chunks that are missing are allocated.
+    /// Splits the rows by chunk. Missing chunks are allocated.
     async fn locate(
         &self,
         table: &Arc<Table>,
@@ -344,7 +426,7 @@ impl Inner {
         if !missing.is_empty() {
             let command = Command::AllocateChunks { cells: missing, takes_turns: true };
             let proposed = self.cluster.meta.propose(command, deadline).await;
-            // A chunk that may have come to be holds none of the statement's rows: those are surely not there.
+            // If the chunk was allocated all the same, it is empty: no row of this statement was sent.
             let (_, allocated) = proposed.map_err(|refusal| match refusal {
                 Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
                 refusal => refusal,
@@ -353,7 +435,7 @@ impl Inner {
         }
         let locate = |part: CellRows| match view.chunk_at(part.cell) {
             Some(chunk) => Ok((chunk.id, part)),
-            // Dropped meanwhile.
+            // The chunk was dropped in the meantime.
             None => Err(Refusal::Conflict(format!("table {} was changed", table.name))),
         };
         parts.into_iter().map(locate).collect()
@@ -371,22 +453,25 @@ impl Inner {
             None => wire::write_request::Mode::OnePhase(wire::OnePhase {}),
             Some(holder) => wire::write_request::Mode::Stage(wire::Stage { holder: holder.0 }),
         };
+        let marks = self.open.marks(Instant::now());
         Ok(wire::WriteRequest {
             wire_version: WIRE_VERSION,
             catalog_version: stamp.version.0,
             chunk: None,
             transaction: Some(wire_transaction(id)),
-            low_water: self.low_water(),
+            low_water: marks.low_water,
+            open: marks.open,
             piece: piece.number,
             command: stamp.command.0,
             snapshot: stamp.snapshot.0,
             schema_version: schema_version.0,
             mode: Some(mode),
             rows: encode_rows(rows)?,
+            deleted: None,
         })
     }
 
-    /// Sends a piece until it is applied: repeated under one identity, it is applied once (R10).
+    /// Sends a piece until it is applied. All attempts carry the same identity, so it is applied once (R10).
     async fn send_piece(&self, piece: Piece, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal> {
         let attempt = |route: Route, deadline| {
             let mut request = request.clone();
@@ -396,14 +481,14 @@ impl Inner {
         };
         let result = self.until(piece.chunk, Patience::statement(), attempt).await;
         result.map_err(|error| match piece.holder {
-            // R25: one phase, perhaps applied.
+            // R25: a piece in one phase may have been applied.
             None if error.sent => Refusal::OutcomeUnknown(error.refusal.to_string()),
-            // A stage that nobody decides is surely not applied.
+            // A stage without a decision is never applied.
             _ => error.refusal,
         })
     }
 
-    /// The commit timestamp, or 0 when the holder had aborted.
+    /// Asks the holder for its decision: the commit timestamp, or 0 if it has aborted.
     async fn decide(
         &self,
         id: TransactionId,
@@ -449,8 +534,22 @@ impl Inner {
         self.until(chunk, Patience::background(), attempt).await.map(|_| ())
     }
 
-    /// Repeats a call to a chunk's primary, by ever newer routes, while the refusal is one of routing or the answer was
-    /// lost. `sent` of the error tells whether any attempt may have been applied.
+    async fn undo(&self, id: TransactionId, chunk: ChunkId, from: CommandId) -> Result<(), SendError> {
+        let attempt = |route: Route, deadline| {
+            let request = wire::UndoRequest {
+                wire_version: WIRE_VERSION,
+                catalog_version: route.version.0,
+                chunk: Some(route.chunk),
+                transaction: Some(wire_transaction(id)),
+                from: from.0,
+            };
+            async move { self.cluster.undo(route.node, request, deadline).await }
+        };
+        self.until(chunk, Patience::statement(), attempt).await.map(|_| ())
+    }
+
+    /// Repeats a call to a chunk's primary while it is refused because of an old route, or its answer is lost. Each
+    /// attempt uses the newest route. `sent` of the error tells whether any attempt may have been applied.
     async fn until<T, F, Fut>(&self, chunk: ChunkId, patience: Patience, attempt: F) -> Result<T, SendError>
     where
         F: Fn(Route, Instant) -> Fut,
@@ -480,7 +579,7 @@ impl Inner {
     /// Waits for a newer view, at most for `pause`.
     async fn newer_view_or_pause(&self, view: &CatalogView, pause: Duration) {
         let next = CatalogVersion(view.version().0 + 1);
-        // Either a newer view has come or the pause is over; both are a reason to try again.
+        // Either a newer view has come or the pause is over. Both are a reason to retry.
         let _ = self.cluster.catalog.wait_for(next, Instant::now() + pause).await;
     }
 }
@@ -489,17 +588,17 @@ impl Inner {
 #[derive(Clone, Copy)]
 struct Patience {
     deadline: Instant,
-    /// Whether a node that is down may come back meanwhile.
+    /// Whether the call is also repeated while the node is down.
     outlasts_nodes: bool,
 }
 
 impl Patience {
-    /// A client waits.
+    /// For a call that a client waits for.
     fn statement() -> Self {
         Self { deadline: Instant::now() + WRITE_TIMEOUT, outlasts_nodes: false }
     }
 
-    /// Nobody waits, but stages stay undecided until it is done.
+    /// For a call that no client waits for. Stages stay undecided until it succeeds, so it is repeated for longer.
     fn background() -> Self {
         Self { deadline: Instant::now() + RESOLVE_TIMEOUT, outlasts_nodes: true }
     }
@@ -509,7 +608,7 @@ impl Patience {
     }
 }
 
-/// Where a chunk is led.
+/// The node that leads a chunk, with the chunk's epoch and the catalog version that says so.
 #[derive(Clone, Copy)]
 struct Route {
     node: NodeId,
@@ -518,8 +617,9 @@ struct Route {
 }
 
 fn route(view: &CatalogView, chunk: ChunkId) -> Result<Route, Refusal> {
-    let chunk: &Arc<Chunk> =
-        view.chunk(chunk).ok_or_else(|| Refusal::Conflict(format!("chunk {chunk} was dropped")))?;
+    // A chunk that is being dropped still answers for its decisions (R14).
+    let known = view.chunk(chunk).or_else(|| view.dropping(chunk));
+    let chunk: &Arc<Chunk> = known.ok_or_else(|| Refusal::Conflict(format!("chunk {chunk} was dropped")))?;
     Ok(Route {
         node: chunk.primary,
         chunk: wire::ChunkRef { chunk: chunk.id.0, epoch: chunk.epoch.0 },
@@ -527,23 +627,47 @@ fn route(view: &CatalogView, chunk: ChunkId) -> Result<Route, Refusal> {
     })
 }
 
+/// Whether the node itself refused the piece, so that no other attempt can have staged it.
+fn is_surely_not_there(refusal: &Refusal) -> bool {
+    matches!(
+        refusal,
+        Refusal::Conflict(_)
+            | Refusal::SchemaVersion { .. }
+            | Refusal::Memory(_)
+            | Refusal::Overloaded(_)
+            | Refusal::DiskFull(_)
+            | Refusal::Statement { .. }
+    )
+}
+
 fn wire_transaction(id: TransactionId) -> wire::Transaction {
     wire::Transaction { producer: id.producer.0, sequence: id.sequence.0 }
 }
 
-/// Tells the participants what the holder decided; the transaction is settled when all have logged it.
-async fn resolve_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, commit: Ts) {
+/// Tells the participants what the holder decided. The transaction is settled when all of them have logged it. Its
+/// locks are released at the same time, so that waiting transactions see the outcome of its rows.
+async fn resolve_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, commit: Ts, held: locks::Held) {
+    let mut held = Some(held);
     let mut tasks = JoinSet::new();
     for chunk in decide.participants.into_iter().filter(|chunk| *chunk != decide.holder) {
         let inner = Arc::clone(&inner);
         tasks.spawn(async move { (chunk, inner.resolve(id, chunk, commit).await) });
     }
     let mut settled = true;
-    while let Some(joined) = tasks.join_next().await {
+    let late = Instant::now() + UNLOCK_AFTER;
+    loop {
+        let joined = tokio::select! {
+            joined = tasks.join_next() => joined,
+            () = tokio::time::sleep_until(late), if held.is_some() => {
+                locks::unlock(&inner, id, held.take());
+                continue;
+            }
+        };
+        let Some(joined) = joined else { break };
         match joined {
             Ok((_, Ok(()))) => {}
-            // A dropped chunk needs no outcome.
-            Ok((_, Err(error))) if matches!(error.refusal, Refusal::Conflict(_)) => {}
+            // The participant's chunk was dropped, so it needs no outcome.
+            Ok((_, Err(error))) if matches!(error.refusal, Refusal::Conflict(_) | Refusal::Dropping(_)) => {}
             Ok((chunk, Err(error))) => {
                 warn!(transaction = %id, %chunk, error = %error.refusal, "participant not told of the decision");
                 settled = false;
@@ -554,16 +678,23 @@ async fn resolve_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, commi
             }
         }
     }
-    // R10: while a participant may still ask, the low-water mark stays below this transaction.
+    locks::unlock(&inner, id, held);
+    // R10: the low-water mark stays below this transaction while a participant may still ask for its outcome.
     if settled {
         inner.settle(id);
     }
 }
 
-/// Asks the holder to abort and tells the participants what it says, which may be a commit that was decided before.
-async fn abort_all(inner: Arc<Inner>, id: TransactionId, decide: Decide) {
-    match inner.decide(id, &decide, false, Patience::background()).await {
-        Ok(outcome) => resolve_all(inner, id, decide, outcome).await,
-        Err(error) => warn!(transaction = %id, %error, "abort not acknowledged; participants will ask the holder"),
+/// Asks the holder to abort and tells the participants the answer. That may be a commit that was decided before.
+async fn abort_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, held: locks::Held) {
+    let told = inner.decide(id, &decide, false, Patience::background()).await;
+    // The renewals stop here. If the abort did not reach the holder, it aborts the transaction by itself.
+    inner.open.forget_holder(id.sequence.0);
+    match told {
+        Ok(outcome) => resolve_all(inner, id, decide, outcome, held).await,
+        // The holder's chunk was dropped. It told all participants its decisions before, so a stage that is still
+        // undecided is aborted (R14).
+        Err(CommitError::Aborted(Refusal::Conflict(_))) => resolve_all(inner, id, decide, Ts(0), held).await,
+        Err(error) => warn!(transaction = %id, %error, "abort not acknowledged; its holder will see to it"),
     }
 }

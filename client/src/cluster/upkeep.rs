@@ -1,4 +1,4 @@
-//! Chunks as a whole: rewriting them and asking for their sizes, at whichever node leads them by the newest view.
+//! Maintenance of whole chunks: rewrites them and asks for their sizes, at the nodes that lead them by the newest view.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,20 +16,20 @@ use super::{CatalogView, Cluster};
 const MAINTAIN_WAIT: Duration = Duration::from_secs(24 * 3600);
 /// Longest wait for the sizes of one node's chunks.
 const SIZES_WAIT: Duration = Duration::from_secs(10);
-/// How long a request is sent again by newer views before the caller hears of it.
+/// Longest time for which a request is retried with newer views before the caller gets an error.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
 const ROUTE_PAUSE: Duration = Duration::from_millis(50);
 
-/// What is done to a chunk.
+/// A maintenance operation on a chunk.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Maintenance {
     Compress,
-    /// Compresses the rows that a compressed chunk got since.
+    /// Compresses the rows that a compressed chunk has received since.
     Recompress,
     Decompress,
 }
 
-/// What came of it.
+/// The result of a maintenance operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Maintained {
     /// Whether there was anything to do.
@@ -37,17 +37,17 @@ pub struct Maintained {
     pub was_compressed: bool,
 }
 
-/// What a chunk takes on the disk of its primary.
+/// Size of a chunk at its primary.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ChunkSizes {
-    /// In segments and in memory.
+    /// Rows in segments and in memory.
     pub rows: u64,
     pub bytes: u64,
     pub segments: u64,
     pub is_compressed: bool,
-    /// A compressed chunk that got rows since.
+    /// Whether a compressed chunk has received rows since.
     pub has_uncompressed_rows: bool,
-    /// Of a compressed chunk: what its compressed rows took before, and take now; else 0.
+    /// Size of the compressed rows before their compression; 0 for a chunk that is not compressed.
     pub bytes_before: u64,
     pub bytes_after: u64,
 }
@@ -77,10 +77,10 @@ impl From<wire::ChunkSizes> for ChunkSizes {
 }
 
 impl Cluster {
-    /// Rewrites a chunk. Not waiting any longer does not end the rewrite.
+    /// Rewrites a chunk. The rewrite continues if the caller stops waiting.
     ///
     /// # Errors
-    /// `Conflict` when the chunk is gone; else what its node says.
+    /// `Conflict` when the chunk was dropped; else its node's refusal.
     pub async fn maintain_chunk(&self, chunk: ChunkId, maintenance: Maintenance) -> Result<Maintained, Refusal> {
         let mut routing = Routing::default();
         // A request whose answer was lost may have been carried out.
@@ -108,7 +108,7 @@ impl Cluster {
         }
     }
 
-    /// Sizes of chunks; those that are gone are left out.
+    /// Sizes of chunks. Dropped chunks are left out.
     ///
     /// # Errors
     /// When a node does not answer: a sum without it would be wrong.
@@ -158,14 +158,14 @@ fn by_primary(view: &CatalogView, chunks: &[ChunkId]) -> BTreeMap<NodeId, Vec<Ar
     nodes
 }
 
-/// How often a request is sent again.
+/// Deadline for the retries of a request.
 #[derive(Default)]
 struct Routing {
     deadline: Option<Instant>,
 }
 
 impl Routing {
-    /// Waits a little before the next try, or answers the refusal when there is to be none.
+    /// Waits before the next attempt. Returns the refusal if there is to be none.
     async fn again(&mut self, refusal: Refusal) -> Result<(), Refusal> {
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
         if !refusal.is_routing() || Instant::now() >= deadline {

@@ -1,13 +1,16 @@
-//! The catalog at one version, immutable. A newer one shares with it whatever did not change.
+//! The catalog at one version, immutable. A newer view shares all unchanged parts with it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use meridian_proto::catalog::{
-    CatalogDelta, Cell, Chunk, Node, NodeRole, NodeState, Noun, NounKey, PlacementGroup, Table,
+    CatalogDelta, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, Noun, NounKey, PlacementGroup, Table,
 };
+use meridian_proto::job::Job;
+use meridian_proto::object::Object;
+use meridian_proto::role::{Access, BOOTSTRAP, Role};
 use meridian_proto::slot::shard_of;
-use meridian_proto::{CatalogVersion, ChunkId, GroupId, NodeId, ShardId, TableId};
+use meridian_proto::{CatalogVersion, ChunkId, GroupId, JobId, NodeId, RoleId, ShardId, TableId};
 
 #[derive(Clone, Debug, Default)]
 pub struct CatalogView {
@@ -18,8 +21,16 @@ pub struct CatalogView {
     /// By table, slot and start, so that a table's chunks are one range.
     chunks: Arc<BTreeMap<Cell, Arc<Chunk>>>,
     cells: Arc<HashMap<ChunkId, Cell>>,
+    /// Dropped chunks. They are asked only for their decisions (R14).
+    dropping: Arc<BTreeMap<ChunkId, Arc<Chunk>>>,
     nodes: Arc<BTreeMap<NodeId, Arc<Node>>>,
     settings: Arc<BTreeMap<String, String>>,
+    /// Sequences, views and schemas, by oid.
+    objects: Arc<BTreeMap<u32, Arc<Object>>>,
+    roles: Arc<BTreeMap<RoleId, Arc<Role>>>,
+    /// Owners and grants by the object's oid; absent while they are the initial ones.
+    access: Arc<BTreeMap<u32, Arc<Access>>>,
+    jobs: Arc<BTreeMap<JobId, Arc<Job>>>,
 }
 
 /// A delta that does not start at the view's version.
@@ -46,7 +57,7 @@ impl CatalogView {
         self.tables.get(self.names.get(&(namespace.to_owned(), name.to_owned()))?)
     }
 
-    /// By id.
+    /// All tables, by id.
     pub fn tables(&self) -> impl Iterator<Item = &Arc<Table>> {
         self.tables.values()
     }
@@ -54,6 +65,17 @@ impl CatalogView {
     #[must_use]
     pub fn chunk(&self, id: ChunkId) -> Option<&Arc<Chunk>> {
         self.chunks.get(self.cells.get(&id)?)
+    }
+
+    /// A dropped chunk, until all participants know its decisions.
+    #[must_use]
+    pub fn dropping(&self, id: ChunkId) -> Option<&Arc<Chunk>> {
+        self.dropping.get(&id)
+    }
+
+    /// All dropped chunks, by id.
+    pub fn all_dropping(&self) -> impl Iterator<Item = &Arc<Chunk>> {
+        self.dropping.values()
     }
 
     #[must_use]
@@ -81,7 +103,7 @@ impl CatalogView {
         self.nodes.get(&id)
     }
 
-    /// By id.
+    /// All nodes, by id.
     pub fn nodes(&self) -> impl Iterator<Item = &Arc<Node>> {
         self.nodes.values()
     }
@@ -99,7 +121,39 @@ impl CatalogView {
         self.settings.get(name).map(String::as_str)
     }
 
-    /// The primary of a chunk and the shard there.
+    /// All objects, by oid.
+    pub fn objects(&self) -> impl Iterator<Item = &Arc<Object>> {
+        self.objects.values()
+    }
+
+    /// All roles but PostgreSQL's predefined ones, by id.
+    pub fn roles(&self) -> impl Iterator<Item = Arc<Role>> {
+        let unchanged = (!self.roles.contains_key(&BOOTSTRAP)).then(|| Arc::new(Role::bootstrap()));
+        unchanged.into_iter().chain(self.roles.values().cloned())
+    }
+
+    #[must_use]
+    pub fn role_by_name(&self, name: &str) -> Option<Arc<Role>> {
+        self.roles().find(|role| role.name == name)
+    }
+
+    /// Owner and grants of an object.
+    #[must_use]
+    pub fn access(&self, object: u32) -> Arc<Access> {
+        self.access.get(&object).cloned().unwrap_or_else(|| Arc::new(Access::initial(object)))
+    }
+
+    /// All jobs, by id.
+    pub fn jobs(&self) -> impl Iterator<Item = &Arc<Job>> {
+        self.jobs.values()
+    }
+
+    #[must_use]
+    pub fn job(&self, id: JobId) -> Option<&Arc<Job>> {
+        self.jobs.get(&id)
+    }
+
+    /// The primary of a chunk and the shard on which the chunk lies there.
     #[must_use]
     pub fn shard_of(&self, chunk: &Chunk) -> Option<(NodeId, ShardId)> {
         let node = self.node(chunk.primary)?;
@@ -139,12 +193,27 @@ impl CatalogView {
                 if let Some(cell) = Arc::make_mut(&mut self.cells).remove(id) {
                     Arc::make_mut(&mut self.chunks).remove(&cell);
                 }
+                if self.dropping.contains_key(id) {
+                    Arc::make_mut(&mut self.dropping).remove(id);
+                }
             }
             NounKey::Node(id) => {
                 Arc::make_mut(&mut self.nodes).remove(id);
             }
             NounKey::Setting(name) => {
                 Arc::make_mut(&mut self.settings).remove(name);
+            }
+            NounKey::Object(oid) => {
+                Arc::make_mut(&mut self.objects).remove(oid);
+            }
+            NounKey::Role(id) => {
+                Arc::make_mut(&mut self.roles).remove(id);
+            }
+            NounKey::Access(object) => {
+                Arc::make_mut(&mut self.access).remove(object);
+            }
+            NounKey::Job(id) => {
+                Arc::make_mut(&mut self.jobs).remove(id);
             }
         }
     }
@@ -158,6 +227,9 @@ impl CatalogView {
             Noun::Group(group) => {
                 Arc::make_mut(&mut self.groups).insert(group.id, Arc::new(group.clone()));
             }
+            Noun::Chunk(chunk) if chunk.state == ChunkState::Dropping => {
+                Arc::make_mut(&mut self.dropping).insert(chunk.id, Arc::new(chunk.clone()));
+            }
             Noun::Chunk(chunk) => {
                 let cell = Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start };
                 Arc::make_mut(&mut self.cells).insert(chunk.id, cell);
@@ -169,13 +241,25 @@ impl CatalogView {
             Noun::Setting(setting) => {
                 Arc::make_mut(&mut self.settings).insert(setting.name.clone(), setting.value.clone());
             }
+            Noun::Object(object) => {
+                Arc::make_mut(&mut self.objects).insert(object.oid, Arc::new(object.clone()));
+            }
+            Noun::Role(role) => {
+                Arc::make_mut(&mut self.roles).insert(role.id, Arc::new(role.clone()));
+            }
+            Noun::Access(access) => {
+                Arc::make_mut(&mut self.access).insert(access.object, Arc::new(access.clone()));
+            }
+            Noun::Job(job) => {
+                Arc::make_mut(&mut self.jobs).insert(job.id, Arc::new(job.clone()));
+            }
         }
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::catalog::{ChunkState, Setting};
+    use meridian_proto::catalog::Setting;
     use meridian_proto::{Epoch, Slot, TimeRange, TimeUs};
 
     use super::*;
@@ -209,6 +293,18 @@ mod tests {
         let next = view.apply(&delta(5, 6, vec![], vec![NounKey::Chunk(ChunkId(2))])).unwrap();
         assert!(next.chunk(ChunkId(2)).is_none());
         assert!(view.chunk(ChunkId(2)).is_some(), "an older view keeps what it had");
+    }
+
+    #[test]
+    fn a_dropped_chunk_is_asked_for_decisions_only() {
+        let Noun::Chunk(active) = chunk(1, 7, 0, 0) else { unreachable!() };
+        let dropping = Noun::Chunk(Chunk { state: ChunkState::Dropping, ..active.clone() });
+        let view = CatalogView::default().apply(&delta(0, 5, vec![Noun::Chunk(active)], vec![])).unwrap();
+        let view = view.apply(&delta(5, 6, vec![dropping], vec![])).unwrap();
+        assert_eq!((view.chunk(ChunkId(1)), view.chunks_of(TableId(7)).count()), (None, 0));
+        assert!(view.dropping(ChunkId(1)).is_some());
+        let view = view.apply(&delta(6, 7, vec![], vec![NounKey::Chunk(ChunkId(1))])).unwrap();
+        assert!(view.dropping(ChunkId(1)).is_none());
     }
 
     #[test]

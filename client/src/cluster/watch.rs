@@ -14,12 +14,12 @@ use super::view::CatalogView;
 
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
-/// The newest view. Cheap to clone. The task that follows ends when the last clone is gone.
+/// The newest view. Cheap to clone. The task behind it ends with the last clone.
 #[derive(Clone)]
 pub struct CatalogWatch(watch::Receiver<Arc<CatalogView>>);
 
 impl CatalogWatch {
-    /// Must be called within a tokio runtime.
+    /// Starts to follow the catalog. Must be called within a tokio runtime.
     #[must_use]
     pub fn start(meta: MetaClient) -> Self {
         let (sender, receiver) = watch::channel(Arc::new(CatalogView::default()));
@@ -68,7 +68,7 @@ async fn follow(meta: MetaClient, sender: watch::Sender<Arc<CatalogView>>) {
     }
 }
 
-/// Follows one member until its stream ends or skips.
+/// Follows one member until its stream ends or leaves out a version.
 async fn follow_member(meta: &MetaClient, address: &str, sender: &watch::Sender<Arc<CatalogView>>) {
     let after = sender.borrow().version().0;
     let mut stream = match meta.client(address).watch(wire::WatchRequest { after }).await {
@@ -99,7 +99,7 @@ fn apply(delta: wire::CatalogDelta, sender: &watch::Sender<Arc<CatalogView>>) ->
     let delta = CatalogDelta::try_from(delta).map_err(|error| error.to_string())?;
     let view = sender.borrow().clone();
     if delta.to <= view.version() {
-        // A member that is behind sends a whole catalog that is older: views never go back.
+        // A member that lags behind may send an older catalog as a whole. Views never go back.
         return Ok(());
     }
     let next = view.apply(&delta).map_err(|error| error.to_string())?;

@@ -156,7 +156,13 @@ impl Lab {
             column("v", SqlType::Float8, false),
         ];
         let namespace = || "public".to_owned();
-        let create = CreateTable { namespace: namespace(), name: name.to_owned(), columns, if_not_exists: false };
+        let create = CreateTable {
+            namespace: namespace(),
+            name: name.to_owned(),
+            columns,
+            if_not_exists: false,
+            ..Default::default()
+        };
         self.propose(Command::CreateTable(create)).await;
         let hypertable = CreateHypertable {
             namespace: namespace(),
@@ -205,12 +211,14 @@ impl Lab {
             chunk: Some(self.reference(chunk)),
             transaction: Some(transaction(sequence).into()),
             low_water: 1,
+            open: vec![],
             piece: 0,
             command: 0,
             snapshot: self.snapshot().await.0,
             schema_version: self.view().table(self.chunk(chunk).table).unwrap().schema.version.0,
             mode: Some(wire::write_request::Mode::OnePhase(wire::OnePhase {})),
             rows: encode_rows(rows).unwrap(),
+            deleted: None,
         }
     }
 

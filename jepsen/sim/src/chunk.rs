@@ -1,5 +1,5 @@
-//! A chunk's primary: the engine's replica core, a log of which the synced part survives a crash, and the rows that the
-//! core's effects make.
+//! A chunk's primary in the simulation: the engine's replica core, a log whose synced part survives crashes, and the
+//! rows that result from the core's effects.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -11,7 +11,7 @@ use crate::message::{CallId, Request, Response};
 
 pub const SCHEMA: SchemaVersion = SchemaVersion(1);
 
-/// An answer that waits for a position to be synced.
+/// An answer that is held back until a position of the log is synced.
 struct Waiting {
     lsn: Lsn,
     gateway: usize,
@@ -24,7 +24,7 @@ pub struct Chunk {
     pub epoch: Epoch,
     pub is_up: bool,
     replica: Replica,
-    /// Survives crashes.
+    /// Synced records, which survive crashes.
     durable: Vec<LogRecord>,
     unsynced: VecDeque<LogRecord>,
     waiting: Vec<Waiting>,
@@ -63,14 +63,14 @@ impl Chunk {
         chunk
     }
 
-    /// The process dies: what is not synced is gone, and nobody is answered.
+    /// The process crashes. Unsynced records are lost, and pending calls get no answer.
     pub fn crash(&mut self) {
         self.is_up = false;
         self.unsynced.clear();
         self.waiting.clear();
     }
 
-    /// Folds the log again and takes office in a new epoch with a fresh timestamp (R3).
+    /// Replays the log, and takes office in a new epoch with a new timestamp (R3).
     pub fn start(&mut self, fresh: Ts) {
         self.replica = Replica::new(self.id, SCHEMA, ReplicaState::default());
         self.rows.clear();
@@ -86,7 +86,7 @@ impl Chunk {
         self.is_up = true;
     }
 
-    /// Takes a request; what can be answered at once is.
+    /// Handles a request. Returns the answers that need not wait for a sync.
     pub fn receive(&mut self, gateway: usize, call: CallId, request: &Request) -> Vec<Outgoing> {
         let step = match self.step(request) {
             Ok(step) => step,
@@ -105,13 +105,13 @@ impl Chunk {
         Vec::new()
     }
 
-    /// Whether a group commit has something to do.
+    /// Whether there are records for a group commit.
     #[must_use]
     pub fn has_unsynced(&self) -> bool {
         self.is_up && !self.unsynced.is_empty()
     }
 
-    /// One group commit: everything appended so far becomes durable, then is answered.
+    /// Runs one group commit: makes all appended records durable, and returns the answers that waited for them.
     pub fn sync(&mut self) -> Vec<Outgoing> {
         while let Some(record) = self.unsynced.pop_front() {
             self.durable.push(record);
@@ -152,11 +152,13 @@ impl Chunk {
         })
     }
 
-    /// Foreign stages are listed when the answer is given: those that became known meanwhile count too.
+    /// Completes an answer with the state at this moment. Foreign stages that became known since the request are
+    /// included.
     fn fill(&self, response: Response) -> Response {
         match response {
             Response::ReadBegun { .. } => Response::ReadBegun { foreign: self.replica.foreign_stages() },
-            // R4: as of the answer, not of the append: a read that began in between did not see the stage.
+            // R4: `max_read` is that of the answer, not that of the append. A read that began in between did not see
+            // the stage.
             Response::Written { answer, .. } => Response::Written { answer, max_read: self.replica.max_read() },
             other => other,
         }
@@ -189,6 +191,8 @@ impl Chunk {
                 Effect::Discard { transaction } => {
                     self.rows.remove(&transaction);
                 }
+                // The simulation's clients do not use savepoints.
+                Effect::Undo { .. } => {}
             }
         }
     }

@@ -1,9 +1,9 @@
-//! A shard on a bad disk. Clients write, stage, decide, flush, compact, compress and read; the power goes at any operation
-//! of the disk, writes fail or are lost, space runs out, bits rot. Then the shard opens again, and every acknowledged row
-//! is there once, or damage is reported.
+//! Simulates a shard on a bad disk. Clients write, stage, decide, flush, compact, compress and read. The power can fail
+//! at any disk operation, writes can fail or be lost, the disk can be full, and stored bits can rot. Then the shard is
+//! opened again. Either every acknowledged row is there exactly once, or damage is reported.
 //!
-//! What a disk can do without being noticed is not asked for: a lost last write of the log looks like a log that ends
-//! before it.
+//! Some damage cannot be noticed and is not checked: if the last write to the log is lost, the log looks as if it ended
+//! before that write.
 
 use std::cell::{Cell, RefCell};
 use std::iter::Sum;
@@ -18,7 +18,7 @@ use meridian_engine::disk::simulated::{self, Misdeed, Omission, Overlooked};
 use meridian_engine::pace::executor::{self, Queue, simulate};
 use meridian_engine::{
     Answer, ChunkSpec, CompactionLimits, CompressionOrder, Decide, Decision, DiskError, EngineError, OrderBy, Question,
-    RecoveryReport, Scan, Shard, ShardOptions, SimulatedDisk, SortKey, Write, WriteMode,
+    RecoveryReport, Scan, Settled, Shard, ShardOptions, SimulatedDisk, SortKey, Write, WriteMode,
 };
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{
@@ -34,34 +34,34 @@ const CHUNKS: [ChunkId; 2] = [ChunkId(7), ChunkId(8)];
 const CLIENTS: u64 = 3;
 const LIVES: u64 = 4;
 const CLIENT_STEPS: u32 = 14;
-/// Of simulated time: a life that lasts longer hangs.
+/// Longest life of a shard in simulated time. A longer one means that it hangs.
 const LIFE_MAX: Duration = Duration::from_secs(3600);
-/// One seed in so many has a disk that lies.
+/// One seed in this many has a disk that lies: it corrupts data without an error.
 const DAMAGE_ONE_IN: u64 = 4;
 
-/// A bug that is built into a run on purpose. Each shows a kind of fault at work.
+/// A bug that is planted in a run. Each one proves that the simulation detects a certain kind of fault.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum EnginePlant {
-    /// Writes are torn or lost when the power goes: writes are acknowledged before the log is synced, and manifests name
-    /// segments, or stand under their name, before they are.
+    /// For torn and lost writes at a power cut. Writes are acknowledged before the log is synced; manifests name
+    /// segments, or get their final name, before they are synced.
     LogNotSynced,
     SegmentsNotSynced,
     ManifestsNotSynced,
-    /// Folders forget: new and renamed files, or new folders, are not made durable where they stand.
+    /// For folders that lose entries. The names of new and renamed files, or of new folders, are not synced.
     FileNamesNotSynced,
     FolderNamesNotSynced,
-    /// Writes fail, syncs fail, disks are full: and nobody looks.
+    /// For failed writes, failed syncs and full disks, whose errors are ignored.
     WriteErrorsOverlooked,
     SyncErrorsOverlooked,
     FullDiskOverlooked,
-    /// Operations are slow: a sync that takes long counts as done.
+    /// For slow operations. A sync that takes long is treated as done.
     SlowSyncsNotAwaited,
-    /// Writes are lost or go elsewhere: what stands in the log behind one that is not there is cut off like a torn end.
+    /// For writes that are lost or land elsewhere. The log after a missing record is cut off like a torn end.
     LossOverlooked,
     MisdirectionOverlooked,
-    /// Bits rot: nobody compares checksums of pages.
+    /// For bit rot. The checksums of pages are not checked.
     RotOverlooked,
-    /// R10: a client repeats a write that was not answered under a new identity.
+    /// R10: a client repeats an unanswered write under a new identity.
     RepeatUnderNewIdentity,
 }
 
@@ -82,13 +82,13 @@ pub const ENGINE_PLANTS: [EnginePlant; 13] = [
 ];
 
 impl EnginePlant {
-    /// The one of that name.
+    /// The planted bug with this name.
     #[must_use]
     pub fn named(name: &str) -> Option<Self> {
         ENGINE_PLANTS.into_iter().find(|plant| format!("{plant:?}") == name)
     }
 
-    /// What the disk can imitate of it.
+    /// The part of the bug that the simulated disk can imitate.
     pub(crate) fn omission(self) -> Option<Omission> {
         Some(match self {
             Self::LogNotSynced => Omission::FileSync(".wal"),
@@ -104,7 +104,7 @@ impl EnginePlant {
         })
     }
 
-    /// Whether it is in what a shard does not look at.
+    /// Whether the bug is a check that the shard leaves out.
     #[must_use]
     pub fn is_overlooked(self) -> bool {
         self.overlooked().is_some()
@@ -118,7 +118,7 @@ impl EnginePlant {
         }
     }
 
-    /// The lie that shows it.
+    /// The kind of lie for which the bug matters.
     fn lie(self) -> Option<Lie> {
         match self {
             Self::LossOverlooked => Some(Lie::Loss),
@@ -129,7 +129,7 @@ impl EnginePlant {
     }
 }
 
-/// What a disk does without saying so.
+/// Faults of a disk that it does not report.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Lie {
     Loss,
@@ -137,7 +137,7 @@ enum Lie {
     Rot,
 }
 
-/// What happened in a run that went well.
+/// Statistics of a run without violations.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct EngineSummary {
     pub lives: u64,
@@ -146,10 +146,10 @@ pub struct EngineSummary {
     pub scans: u64,
     pub rewrites: u64,
     pub power_cuts: u64,
-    /// Damage was done to stored bytes, and reported.
+    /// Number of runs in which stored bytes were damaged; `reported` counts those in which this was noticed.
     pub damaged: u64,
     pub reported: u64,
-    /// Of all files at the end of each life: tells runs apart that did not do the same.
+    /// Digest of all files at the end of each life. It differs between runs that did different things.
     pub digest: u64,
 }
 
@@ -169,7 +169,7 @@ impl Sum for EngineSummary {
     }
 }
 
-/// A promise was broken.
+/// A violated promise.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct EngineBroken {
     pub seed: u64,
@@ -177,7 +177,7 @@ pub struct EngineBroken {
     pub what: String,
 }
 
-/// One seed, from a new disk to a last check.
+/// Runs one seed, from a new disk to the final check.
 pub fn run(seed: u64, plant: Option<EnginePlant>) -> Result<EngineSummary, EngineBroken> {
     let life = Rc::new(Cell::new(0));
     let noted = Rc::clone(&life);
@@ -194,12 +194,12 @@ pub fn run(seed: u64, plant: Option<EnginePlant>) -> Result<EngineSummary, Engin
     Err(EngineBroken { seed, life: life.get(), what })
 }
 
-/// Why a life ended early.
+/// Why a life of the shard ended early.
 enum End {
     Broken(String),
-    /// Damage was done, and reported: as good as it gets with one replica.
+    /// Stored bytes were damaged, and the shard reported it. With a single replica, nothing more can be expected.
     Reported,
-    /// The shard is gone; what was asked stays unanswered.
+    /// The shard has ended. Open requests stay unanswered.
     Over,
 }
 
@@ -210,21 +210,21 @@ struct World {
     random: RefCell<ChaCha8Rng>,
     ledger: Ledger,
     oracle: Cell<u64>,
-    /// No snapshot below it is read.
+    /// Snapshots below this one are no longer read.
     horizon: Cell<u64>,
     life: Rc<Cell<u64>>,
     sequences: RefCell<[u64; CLIENTS as usize]>,
-    /// Not answered: to be asked for, or repeated.
+    /// Writes without an answer, which the next life repeats or asks about.
     open_writes: RefCell<Vec<(Write, Rc<Group>)>>,
     open_decisions: RefCell<Vec<(ChunkId, TransactionId, Rc<Group>)>>,
-    /// What was seen at a snapshot stays what is seen at it.
+    /// Results of earlier scans. A later scan at the same snapshot must return the same rows.
     snapshots: RefCell<Vec<(ChunkId, u64, Seen)>>,
-    /// The disk loses writes, puts them elsewhere and rots.
+    /// Whether this disk loses writes, misdirects them, or lets bits rot.
     lies: Cell<bool>,
-    /// Stored bytes are not what was written any more.
+    /// Whether stored bytes were damaged.
     is_damaged: Cell<bool>,
     disk: RefCell<Option<SimulatedDisk>>,
-    /// Writes or reads fail with EIO in this life.
+    /// Whether reads or writes fail with EIO in this life.
     is_failing: Cell<bool>,
     summary: Cell<EngineSummary>,
 }
@@ -274,14 +274,15 @@ impl World {
         Ok(self.summary.get())
     }
 
-    /// Opens, checks, works until something ends it. Returns the disk as the next life finds it.
+    /// Runs one life of the shard: opens it, checks it, and works until something ends it. Returns the disk for the
+    /// next life.
     async fn live(self: &Rc<Self>, disk: SimulatedDisk, is_last: bool) -> Result<SimulatedDisk, End> {
         self.count(|summary| summary.lives += 1);
         let (disk, shard, report) = self.open(disk).await?;
         let disk = &disk;
         let tail_is_lost = disk.misdeeds().iter().any(is_unseen_in_the_log);
         if self.is_damaged.get() && (report.cut.is_some() || tail_is_lost) {
-            // Told apart from a torn last write by nobody; the report names it.
+            // This damage cannot be distinguished from a torn last write. The recovery report names it.
             return Err(End::Reported);
         }
         self.take_office(&shard).await?;
@@ -302,7 +303,7 @@ impl World {
         let mut is_cut = self.work(&shard, disk).await?;
         let closes = !is_cut && self.random(8) == 0;
         if closes {
-            // The power may still go while it closes.
+            // The power may still fail while the shard closes.
             let closed = select(shard.close().boxed_local(), disk.power_lost().boxed_local()).await;
             is_cut = matches!(closed, Either::Right(_));
         } else {
@@ -320,8 +321,8 @@ impl World {
         Ok(next)
     }
 
-    /// Opens the shard. Before that the power may go while it opens, or a read fail; the start after it finds what the
-    /// first one would have found.
+    /// Opens the shard. Before that, some attempts may be interrupted by a power cut or a failed read. The final
+    /// attempt must find the same state as the first one would have.
     async fn open(&self, disk: SimulatedDisk) -> Result<(SimulatedDisk, Shard<SimulatedDisk>, RecoveryReport), End> {
         let mut disk = disk;
         for _ in 0..self.random(6).saturating_sub(3) {
@@ -339,7 +340,7 @@ impl World {
         Ok((disk, shard, report))
     }
 
-    /// Opens the shard and drops it; the disk as the next start finds it.
+    /// Opens the shard under a fault and drops it. Returns the disk for the next attempt.
     async fn open_interrupted(&self, disk: &SimulatedDisk) -> Result<SimulatedDisk, End> {
         let opened = Shard::open_on(disk.clone(), options());
         match select(opened.boxed_local(), disk.power_lost().boxed_local()).await {
@@ -371,7 +372,7 @@ impl World {
         Ok(())
     }
 
-    /// Repeats or asks for what was not answered in the life before.
+    /// Repeats unanswered writes of the previous life, and asks for the outcome of unanswered decisions.
     async fn settle(&self, shard: &Shard<SimulatedDisk>) -> Step {
         for (mut write, group) in self.open_writes.take() {
             if self.random(2) == 0 {
@@ -401,7 +402,7 @@ impl World {
         Ok(())
     }
 
-    /// What goes wrong in this life.
+    /// Chooses the faults of this life.
     fn arm(&self, disk: &SimulatedDisk) {
         let often = |one_in: u64| self.random(one_in) == 0;
         if self.random(10) < 7 {
@@ -433,7 +434,7 @@ impl World {
         }
     }
 
-    /// Runs the clients until they are done or the shard is. True when the power went.
+    /// Runs the clients until they have finished or the shard has ended. Returns true after a power cut.
     async fn work(self: &Rc<Self>, shard: &Shard<SimulatedDisk>, disk: &SimulatedDisk) -> Result<bool, End> {
         let queue = Queue::Simulated;
         let clients: Vec<_> = (0..CLIENTS)
@@ -495,7 +496,7 @@ impl World {
         let count = 1 + self.random(60) as i64;
         let group = self.ledger.begin(chunk, count, Standing::Flying);
         let write = self.piece(chunk, self.transaction(client), 0, WriteMode::OnePhase, group.first, count);
-        // Noted before it is sent: the power may go at any moment.
+        // The write is noted before it is sent, since the power may fail at any moment.
         self.open_writes.borrow_mut().push((write.clone(), Rc::clone(&group)));
         match shard.write(write).await {
             Ok(written) if written.row_count == count as u64 => {
@@ -517,7 +518,7 @@ impl World {
         Ok(())
     }
 
-    /// A transaction whose decision the chunk holds itself.
+    /// Runs a transaction that this chunk decides.
     async fn transact(&self, client: u64, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> Step {
         let pieces = 1 + self.random(3) as u32;
         let piece_rows = 1 + self.random(40) as i64;
@@ -533,7 +534,7 @@ impl World {
             }
         }
         if self.random(6) == 0 {
-            // Its client went away; it stays undecided.
+            // The client has gone away, so the transaction stays undecided.
             return Ok(());
         }
         let commit = self.random(5) > 0;
@@ -583,7 +584,7 @@ impl World {
         }
     }
 
-    /// Snapshots below are read no more; rewrites may drop what tells versions apart.
+    /// Raises the horizon. Older snapshots are no longer read, so rewrites may drop old versions.
     fn raise_horizon(&self, shard: &Shard<SimulatedDisk>) {
         let horizon = self.oracle.get().saturating_sub(self.random(30)).max(self.horizon.get());
         self.horizon.set(horizon);
@@ -591,7 +592,7 @@ impl World {
         shard.raise_history_horizon(Ts(horizon));
     }
 
-    /// Reads the chunk at a new snapshot.
+    /// Reads the chunk at a new snapshot and checks the rows.
     async fn check(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> Step {
         let snapshot = self.tick();
         let before = self.ledger.standings(chunk);
@@ -607,7 +608,7 @@ impl World {
         Ok(())
     }
 
-    /// Reads at a snapshot that was read at before.
+    /// Repeats a read at an earlier snapshot. It must return the same rows.
     async fn check_again(&self, shard: &Shard<SimulatedDisk>) -> Step {
         let count = self.snapshots.borrow().len() as u64;
         if count == 0 {
@@ -623,7 +624,7 @@ impl World {
         }
     }
 
-    /// All rows that are seen; `None` when the scan was refused for want of something.
+    /// All visible rows; `None` if the scan was refused for lack of a resource.
     async fn scan(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId, snapshot: u64) -> Result<Option<Seen>, End> {
         let epoch = self.epoch();
         if let Err(refusal) = shard.begin_read(chunk, epoch, Ts(snapshot)).await {
@@ -655,12 +656,12 @@ impl World {
         Ok(Some(seen))
     }
 
-    /// Whether a refusal is one to expect: goes on, or ends the life.
+    /// Handles a refusal. An expected one lets the client continue or ends the life.
     fn over(&self, refusal: &Refusal, what: &str) -> Step {
         match refusal {
             Refusal::DiskFull(_) | Refusal::Memory(_) | Refusal::Overloaded(_) => Ok(()),
             Refusal::Snapshot { snapshot, .. } if snapshot.0 < self.horizon.get() => Ok(()),
-            // A sector that cannot be read or written is reported as damage, too.
+            // A sector that cannot be read or written is also reported as corruption.
             Refusal::Corruption(what) if self.is_failing.get() && what.contains("os error 5") => Ok(()),
             Refusal::Unavailable(_) | Refusal::OutcomeUnknown(_) => Err(End::Over),
             refusal => Err(self.refused(what, refusal)),
@@ -702,13 +703,14 @@ impl World {
             chunk,
             epoch: self.epoch(),
             transaction,
-            low_water: Sequence(0),
+            settled: Settled::default(),
             piece,
             command: CommandId(piece),
             snapshot: Ts(self.tick()),
             schema_version: SchemaVersion(1),
             mode,
             rows: encode_rows(&ledger::rows(first, count)).expect("rows of the schema"),
+            deleted: None,
         }
     }
 
@@ -726,7 +728,7 @@ impl World {
         Epoch(self.life.get() + 1)
     }
 
-    /// A new timestamp of the oracle.
+    /// A new timestamp from the oracle.
     fn tick(&self) -> u64 {
         self.oracle.set(self.oracle.get() + 1);
         self.oracle.get()
@@ -743,7 +745,8 @@ impl World {
     }
 }
 
-/// Whether a misdeed to the log can look like a log that ended before: no later record says that there was more.
+/// Whether damage to the log can look like a log that ended earlier. This is so if no later record proves that there
+/// was more.
 fn is_unseen_in_the_log(misdeed: &Misdeed) -> bool {
     let is_log = |path: &Path| path.extension().is_some_and(|extension| extension == "wal");
     let target = misdeed.target.as_ref().map(|(path, _)| path.as_path());
@@ -758,7 +761,7 @@ pub(crate) fn directory() -> PathBuf {
     PathBuf::from("/data/shard0")
 }
 
-/// Small everything, so that all of it happens often.
+/// Options with small limits, so that flushes, rewrites and refusals happen often.
 pub(crate) fn options() -> ShardOptions {
     ShardOptions {
         wal_file_bytes: 32 << 10,

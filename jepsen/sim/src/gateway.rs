@@ -1,9 +1,10 @@
-//! A gateway: runs one transaction or one read at a time, by the client's coordinator core, and repeats what is not
-//! answered.
+//! A gateway in the simulation. It runs one transaction or one read at a time with the client's coordinator core, and
+//! repeats unanswered calls.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_client::cluster::coordinator::{Coordinator, Decide as CoreDecide, End, Piece};
+use meridian_engine::Settled;
 use meridian_engine::replica::{Answer, Decide, Decision, Question, Resolve, WriteMode, WriteRequest};
 use meridian_proto::{ChunkId, CommandId, Epoch, ProducerId, Sequence, TransactionId, Ts};
 
@@ -11,7 +12,7 @@ use crate::chunk::SCHEMA;
 use crate::message::{CallId, Request, Response};
 use crate::promises::{Label, Promises, Shown};
 
-/// A call that waits for its answer.
+/// A call without an answer so far.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub chunk: ChunkId,
@@ -29,7 +30,7 @@ enum Kind {
     Read,
 }
 
-/// What the gateway does now.
+/// The current work of the gateway.
 enum Work {
     Idle,
     Transaction(Box<Transaction>),
@@ -83,12 +84,13 @@ impl Gateway {
         matches!(self.work, Work::Idle)
     }
 
-    /// Calls without an answer, to be repeated.
+    /// Unanswered calls, which must be repeated.
     pub fn open_calls(&self) -> impl Iterator<Item = (CallId, &Call)> {
         self.calls.iter().map(|(id, call)| (*id, call))
     }
 
-    /// Begins a transaction that writes these numbers of pieces; in one phase when it is one piece.
+    /// Begins a transaction that writes the given number of pieces to each chunk. A single piece is committed in one
+    /// phase.
     pub fn begin_write(
         &mut self,
         label: Label,
@@ -128,7 +130,7 @@ impl Gateway {
         self.work = Work::Read(Box::new(reading));
     }
 
-    /// A planted bug: the open one-phase write is sent once more as somebody else's.
+    /// Planted bug: repeats an unanswered one-phase write under a new identity.
     pub fn repeat_under_new_identity(&mut self, promises: &mut Promises) {
         let id = self.next_identity();
         let Work::Transaction(transaction) = &self.work else { return };
@@ -142,10 +144,10 @@ impl Gateway {
         }
     }
 
-    /// Takes an answer. The first broken promise, in words.
+    /// Handles an answer. The error describes a violated promise.
     pub fn receive(&mut self, id: CallId, response: Response, promises: &mut Promises) -> Result<(), String> {
         if matches!(response, Response::Refused { retry: true }) {
-            // Repeated with the next epoch by the world's timer.
+            // The world's timer repeats the call with the current epoch.
             return Ok(());
         }
         let Some(call) = self.calls.remove(&id) else { return Ok(()) };
@@ -172,7 +174,7 @@ impl Gateway {
                 _ => transaction.core.staged(if self.ignore_participants { Ts(0) } else { max_read }),
             },
             (Kind::Decide, Response::Decided(decision)) => {
-                // The client is answered now; the participants hear of it later.
+                // The client gets its answer now; the participants are told later.
                 match decision {
                     Decision::Committed(_) => promises.acknowledge(transaction.label),
                     Decision::Aborted => promises.abort(transaction.label),
@@ -181,7 +183,7 @@ impl Gateway {
                 self.tell_participants(&transaction, decision);
             }
             (Kind::Resolve, Response::Resolved) => {}
-            // Refused for good: whoever was promised nothing may be left in the dark.
+            // The call was refused for good. Nothing was promised, so the transaction is abandoned.
             _ => {
                 self.calls.clear();
                 return;
@@ -263,7 +265,7 @@ impl Gateway {
                 }
                 reading.missing.remove(&call.chunk);
             }
-            // A read that is refused for good shows nothing.
+            // A read that is refused for good returns nothing, so there is nothing to check.
             _ => {
                 self.calls.clear();
                 return Ok(());
@@ -276,7 +278,7 @@ impl Gateway {
         Ok(())
     }
 
-    /// Reads a chunk when all its questions are answered.
+    /// Reads the rows of a chunk as soon as all questions about its stages are answered.
     fn read_rows(&mut self, reading: &Reading, chunk: ChunkId) {
         if reading.open_questions.get(&chunk) == Some(&0) {
             let resolved = reading.resolved.get(&chunk).cloned().unwrap_or_default();
@@ -301,13 +303,14 @@ fn write_request(transaction: TransactionId, piece: Piece, snapshot: Ts) -> Requ
     Request::Write(WriteRequest {
         epoch: Epoch(0),
         transaction,
-        // One transaction at a time, and its participants are told before the next begins.
-        low_water: transaction.sequence,
+        // A gateway runs one transaction at a time, and tells all participants before the next one begins.
+        settled: Settled { below: transaction.sequence, open: Vec::new() },
         piece: piece.number,
         command: CommandId(0),
         snapshot,
         schema_version: SCHEMA,
         mode,
         row_count: 1,
+        deleted: None,
     })
 }

@@ -1,4 +1,4 @@
-//! What the clients of a shard know of their rows, and whether what a scan returned agrees with it.
+//! The clients' knowledge of the rows that they wrote. Results of scans are checked against it.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -10,19 +10,19 @@ use arrow::datatypes::{Int64Type, TimestampMicrosecondType};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ChunkId, ColumnId, SchemaVersion, SqlType};
 
-/// What is known of rows that were written together.
+/// The state of rows that were written together, as their client knows it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// On the way: all of them or none.
+    /// In flight: all of the rows or none may be visible.
     Flying,
     Acknowledged,
-    /// Refused, aborted, or staged and not decided: never seen.
+    /// Refused, aborted, or staged without a decision: none of the rows may be visible.
     Absent,
-    /// Nobody was told: all of them or none.
+    /// The client got no answer: all of the rows or none may be visible.
     Unknown,
 }
 
-/// Rows with consecutive numbers that one transaction wrote into one chunk.
+/// Rows with consecutive numbers, which one transaction wrote to one chunk.
 #[derive(Debug)]
 pub struct Group {
     pub chunk: ChunkId,
@@ -37,11 +37,11 @@ pub struct Ledger {
     row_next: Cell<i64>,
 }
 
-/// What a scan returned: numbers of rows, ascending.
+/// The result of a scan: row numbers in ascending order.
 pub type Seen = Vec<i64>;
 
 impl Ledger {
-    /// Rows that nobody has heard of.
+    /// Reserves numbers for new rows.
     pub fn begin(&self, chunk: ChunkId, count: i64, standing: Standing) -> Rc<Group> {
         let first = self.row_next.replace(self.row_next.get() + count);
         let group = Rc::new(Group { chunk, first, count, standing: Cell::new(standing) });
@@ -49,14 +49,14 @@ impl Ledger {
         group
     }
 
-    /// The standing of all groups of the chunk, as of now.
+    /// The current state of all groups in the chunk.
     pub fn standings(&self, chunk: ChunkId) -> Vec<(Rc<Group>, Standing)> {
         let groups = self.groups.borrow();
         let of_chunk = groups.values().filter(|group| group.chunk == chunk);
         of_chunk.map(|group| (Rc::clone(group), group.standing.get())).collect()
     }
 
-    /// Compares what was seen with the standings before the scan began and now.
+    /// Checks the rows of a scan against the states before the scan and now.
     pub fn check(&self, before: &[(Rc<Group>, Standing)], chunk: ChunkId, seen: &Seen) -> Result<(), String> {
         if let Some(pair) = seen.windows(2).find(|pair| pair[0] == pair[1]) {
             return Err(format!("row {} was returned twice", pair[0]));
@@ -111,7 +111,7 @@ fn mixed(row: i64) -> u64 {
     z ^ (z >> 27)
 }
 
-/// Mostly ascending; one row in four is late.
+/// Time of a row. Times mostly ascend, but one row in four is late.
 fn time_of(row: i64) -> i64 {
     let late = if mixed(row).is_multiple_of(4) { (mixed(row) >> 8) % 500 } else { 0 };
     (row - late as i64) / 3 * 1000
@@ -125,7 +125,7 @@ fn note_of(row: i64) -> Option<String> {
     (mixed(row) % 5 != 1).then(|| format!("{row}-{}", "x".repeat((mixed(row) >> 16) as usize % 40)))
 }
 
-/// The rows, as they are written.
+/// The content of the rows with these numbers.
 pub fn rows(first: i64, count: i64) -> RecordBatch {
     let all = || first..first + count;
     let columns: Vec<ArrayRef> = vec![
@@ -137,7 +137,7 @@ pub fn rows(first: i64, count: i64) -> RecordBatch {
     RecordBatch::try_new(schema().arrow(), columns).expect("columns of the schema")
 }
 
-/// The numbers of the rows, if each is exactly what was written.
+/// The numbers of the rows. Fails if the content of any row is not what was written.
 pub fn read(batch: &RecordBatch) -> Result<Seen, String> {
     let times = batch.column(0).as_primitive::<TimestampMicrosecondType>();
     let (hosts, notes) = (batch.column(1).as_string::<i32>(), batch.column(3).as_string::<i32>());

@@ -1,9 +1,9 @@
-//! What travels between gateways and primaries.
+//! Messages between gateways and primaries.
 
 use meridian_engine::replica::{Answer, Decide, Decision, Question, Resolve, WriteAnswer, WriteRequest};
 use meridian_proto::{ChunkId, Epoch, TransactionId, Ts};
 
-/// A gateway's call; the answer carries the same number.
+/// Number of a gateway's call. The answer has the same number.
 pub type CallId = u64;
 
 #[derive(Clone, Debug)]
@@ -12,12 +12,12 @@ pub enum Request {
     Decide(Decide),
     Resolve(Resolve),
     Outcome(Question),
-    /// Raises `max_read_ts`, then waits for what is pending below the snapshot.
+    /// Raises `max_read_ts`, then waits for pending records below the snapshot.
     BeginRead {
         epoch: Epoch,
         snapshot: Ts,
     },
-    /// Rows at the snapshot, with what the reader learned of foreign stages.
+    /// Reads the rows at the snapshot. `resolved`: the outcomes of foreign stages that the reader has learned.
     Read {
         epoch: Epoch,
         snapshot: Ts,
@@ -37,15 +37,15 @@ pub enum Response {
     ReadBegun {
         foreign: Vec<(TransactionId, ChunkId)>,
     },
-    /// Pieces per transaction.
+    /// Number of visible pieces for each transaction.
     Rows(Vec<(TransactionId, usize)>),
-    /// Not here, not now, or not in this epoch.
+    /// Refused. `retry`: the call may succeed later or with another epoch.
     Refused {
         retry: bool,
     },
 }
 
-/// In flight.
+/// A message in flight.
 #[derive(Clone, Debug)]
 pub enum Message {
     ToChunk { chunk: ChunkId, call: CallId, gateway: usize, request: Request },

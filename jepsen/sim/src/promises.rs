@@ -1,14 +1,15 @@
-//! What must hold for every run: a read shows a transaction whole or not at all, with each piece once; it shows what was
-//! acknowledged before it began and what an earlier read has shown; it never shows what was told to be aborted.
+//! The promises that every run must keep. A read shows a transaction completely or not at all, with each piece once. It
+//! shows everything that was acknowledged before it began, and everything that an earlier read has shown. It never
+//! shows a transaction that was reported as aborted.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::{ChunkId, TransactionId};
 
-/// A transaction by what its user calls it: repeats under another identity are the same to him.
+/// A transaction as its user knows it. Repeats under another identity have the same label.
 pub type Label = u64;
 
-/// What one read showed: pieces per chunk, per transaction.
+/// The result of one read: number of pieces per transaction and chunk.
 pub type Shown = BTreeMap<TransactionId, BTreeMap<ChunkId, usize>>;
 
 #[derive(Default)]
@@ -22,13 +23,13 @@ pub struct Promises {
 }
 
 impl Promises {
-    /// A transaction begins; `wanted` says how many pieces it writes to each chunk.
+    /// Notes the beginning of a transaction. `wanted`: number of pieces that it writes to each chunk.
     pub fn begin(&mut self, label: Label, id: TransactionId, wanted: BTreeMap<ChunkId, usize>) {
         self.labels.insert(id, label);
         self.wanted.insert(label, wanted);
     }
 
-    /// The same transaction under another identity.
+    /// Notes a further identity of the same transaction.
     pub fn rename(&mut self, label: Label, id: TransactionId) {
         self.labels.insert(id, label);
     }
@@ -41,7 +42,7 @@ impl Promises {
         self.aborted.insert(label);
     }
 
-    /// What a read that begins now must show.
+    /// The transactions that a read must show if it begins now.
     #[must_use]
     pub fn due(&self) -> BTreeSet<Label> {
         self.acknowledged.union(&self.shown).copied().collect()
@@ -52,7 +53,7 @@ impl Promises {
         self.acknowledged.len()
     }
 
-    /// A read has ended. The first broken promise, in words.
+    /// Checks the result of a read. The error describes the first violated promise.
     pub fn read(&mut self, shown: &Shown, due: &BTreeSet<Label>) -> Result<(), String> {
         self.reads += 1;
         let mut found: BTreeMap<Label, BTreeMap<ChunkId, usize>> = BTreeMap::new();

@@ -1,5 +1,5 @@
-//! Which seeds a test runs: as many as there is time for by default, as many as are asked for by hand, on all cores. The
-//! smallest one that fails says how to run it again.
+//! The seeds that a test runs, on all cores. By default these are as many as fit its time limit; a larger number can be
+//! requested. If a seed fails, the smallest one is reported with a command that runs it again.
 
 use std::fmt::Debug;
 use std::ops::Range;
@@ -8,28 +8,28 @@ use std::sync::{Mutex, PoisonError};
 use std::thread;
 use std::time::{Duration, Instant};
 
-/// How often a long run says how far it is.
+/// Number of seeds after which a long run reports its progress.
 const PROGRESS_SEEDS: u64 = 10_000;
 
-/// Of a test that is not asked for more: it may take three minutes.
+/// Time limit for a test by default. The test as a whole may take three minutes.
 const TIME_MAX: Duration = Duration::from_secs(100);
-/// Run however long it takes.
+/// Seeds that are run in any case, however long they take.
 const LEAST: u64 = 1000;
 
-/// Seeds to run.
+/// The seeds to run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Seeds {
     range: Range<u64>,
-    /// None is begun later, but for the [`LEAST`].
+    /// Time after which no further seed is started, except for the first [`LEAST`].
     time_max: Option<Duration>,
 }
 
 impl Seeds {
-    /// `MERIDIAN_SIM_SEED=17`: only that one. `MERIDIAN_SIM_SEEDS=1000000`: so many, from `MERIDIAN_SIM_FIRST` on. Else
-    /// `most`, or fewer on a busy machine.
+    /// The seeds that the environment asks for. `MERIDIAN_SIM_SEED=17`: only that seed. `MERIDIAN_SIM_SEEDS=1000000`:
+    /// that many, beginning with `MERIDIAN_SIM_FIRST`. Otherwise `most`, or fewer on a busy machine.
     ///
     /// # Panics
-    /// When one of them is no number.
+    /// When one of these variables is not a number.
     #[must_use]
     pub fn asked(most: u64) -> Self {
         if let Some(seed) = number("MERIDIAN_SIM_SEED") {
@@ -52,8 +52,8 @@ impl Seeds {
         seed >= self.range.end || (is_late && seed - self.range.start >= LEAST)
     }
 
-    /// Runs each seed; the summaries, in no order, or the smallest seed that broke something. No seed is begun after one
-    /// that broke.
+    /// Runs all seeds. Returns their summaries in any order, or the smallest seed that failed. After a failure no
+    /// further seed is started.
     pub fn run<S: Send, B: Send>(&self, run: impl Fn(u64) -> Result<S, B> + Sync) -> Result<Vec<S>, (u64, B)> {
         let (begun, next) = (Instant::now(), AtomicU64::new(self.range.start));
         let summaries = Mutex::new(Vec::new());
@@ -86,17 +86,17 @@ impl Seeds {
     }
 }
 
-/// The command that runs a seed again, in the test whose name has that in it.
+/// The command that runs a seed again. `test`: a part of the test's name.
 #[must_use]
 pub fn again(test: &str, seed: u64, plant: Option<impl Debug>) -> String {
     let plant = plant.map_or(String::new(), |plant| format!("MERIDIAN_SIM_PLANT={plant:?} "));
     format!("{plant}MERIDIAN_SIM_SEED={seed} cargo nextest run --cargo-profile ci --retries 0 -p jepsen-sim {test}")
 }
 
-/// `MERIDIAN_SIM_PLANT=LogNotSynced`: the bug that is to be built in.
+/// The bug to plant, from `MERIDIAN_SIM_PLANT=LogNotSynced`.
 ///
 /// # Panics
-/// When there is none of that name.
+/// When there is no bug with this name.
 #[must_use]
 pub fn planted<P>(named: impl Fn(&str) -> Option<P>) -> Option<P> {
     let name = std::env::var("MERIDIAN_SIM_PLANT").ok()?;

@@ -1,6 +1,7 @@
-//! One act of a shard at a time: the power goes at every single operation of the disk while it opens and then flushes,
-//! compacts, compresses, decompresses or removes a chunk, and now and then again while it opens after that. The next start
-//! finds exactly the state before the act or the one after it, with every row, and no file that belongs to neither.
+//! Tests single actions of a shard: flush, compact, compress, decompress, or remove a chunk. The power is cut at each
+//! disk operation, from the opening of the shard to the end of the action, and sometimes again during the next start.
+//! After that, the shard must be exactly in its state before or after the action. Every row must be there, and no file
+//! that belongs to neither state.
 
 use std::iter::Sum;
 use std::path::Path;
@@ -10,8 +11,8 @@ use futures::future::{Either, select};
 use meridian_engine::disk::simulated::Omission;
 use meridian_engine::pace::executor::simulate;
 use meridian_engine::{
-    ChunkSizes, ChunkSpec, CompactionLimits, CompressionOrder, Scan, Shard, ShardOptions, SimulatedDisk, SortKey,
-    Write, WriteMode,
+    ChunkSizes, ChunkSpec, CompactionLimits, CompressionOrder, Scan, Settled, Shard, ShardOptions, SimulatedDisk,
+    SortKey, Write, WriteMode,
 };
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{
@@ -22,20 +23,20 @@ use crate::engine::{EnginePlant, directory, options};
 use crate::ledger;
 
 const CHUNK: ChunkId = ChunkId(7);
-/// Above every commit timestamp.
+/// A snapshot above every commit timestamp.
 const SNAPSHOT: Ts = Ts(1000);
 const WRITE_ROWS: i64 = 60;
-/// Of a start, about: where the second cut of power falls.
+/// Approximate number of disk operations of a start. The second power cut falls within them.
 const OPEN_OPERATIONS: u64 = 30;
 
-/// What is cut short.
+/// The action that is interrupted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Act {
-    /// Rows and a stage in memory become segments beside one that is there.
+    /// Flushes rows and a stage from memory, beside an existing segment.
     Flush,
     Compact,
     Compress,
-    /// Of a compressed chunk to which rows came.
+    /// Compresses again a chunk that has received rows after its compression.
     Recompress,
     Decompress,
     Remove,
@@ -43,12 +44,12 @@ pub enum Act {
 
 pub const ACTS: [Act; 6] = [Act::Flush, Act::Compact, Act::Compress, Act::Recompress, Act::Decompress, Act::Remove];
 
-/// What was tried.
+/// Statistics of the power cuts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct StepsSummary {
-    /// Operations at which the power went.
+    /// Number of disk operations at which the power was cut.
     pub cuts: u64,
-    /// After which the act was not done, or was.
+    /// Number of cuts after which the action was not done; `found_after` counts the others.
     pub found_before: u64,
     pub found_after: u64,
 }
@@ -63,10 +64,10 @@ impl Sum for StepsSummary {
     }
 }
 
-/// What a start finds of the chunk; `None` when it is not there.
+/// The state of the chunk after a start; `None` if the chunk does not exist.
 type Found = Option<ChunkSizes>;
 
-/// Every operation of the act, once. A bug is planted after the chunk was prepared.
+/// Cuts the power once at every disk operation of the action. A planted bug takes effect only after the preparation.
 pub fn run(act: Act, seed: u64, plant: Option<EnginePlant>) -> Result<StepsSummary, String> {
     simulate(seed, async {
         let base = prepared(act, seed).await.map_err(|refusal| format!("{act:?} is not prepared: {refusal}"))?;
@@ -81,7 +82,7 @@ pub fn run(act: Act, seed: u64, plant: Option<EnginePlant>) -> Result<StepsSumma
             return Err(format!("{act:?} changes nothing"));
         }
         let mut summary = StepsSummary::default();
-        // With one more than there are, it is done before the power goes.
+        // One more cut than there are operations: the last one comes after the end of the action.
         for cut in 1..=operations + 1 {
             let what = |what: String| format!("{act:?} cut at operation {cut} of {operations}: {what}");
             let (disk, was_done) = interrupted(&base, act, cut, omission).await.map_err(what)?;
@@ -97,7 +98,7 @@ pub fn run(act: Act, seed: u64, plant: Option<EnginePlant>) -> Result<StepsSumma
     })
 }
 
-/// A disk on which the act can be done, all of it synced.
+/// A synced disk on which the action can be done.
 async fn prepared(act: Act, seed: u64) -> Result<SimulatedDisk, Refusal> {
     let disk = SimulatedDisk::new(seed);
     let shard = open(&disk, Epoch(1), false).await?;
@@ -123,7 +124,7 @@ async fn prepared(act: Act, seed: u64) -> Result<SimulatedDisk, Refusal> {
     Ok(disk)
 }
 
-/// Rows that can be seen once the disk is prepared.
+/// The visible rows after the preparation.
 fn rows_expected(act: Act) -> Vec<i64> {
     let writes = match act {
         Act::Flush => 2,
@@ -133,7 +134,8 @@ fn rows_expected(act: Act) -> Vec<i64> {
     (0..writes * WRITE_ROWS).collect()
 }
 
-/// The disk after the power went at that operation of opening and acting, and whether the act was done by then.
+/// Runs the action until the power is cut at the given operation. Returns the disk, and whether the action had
+/// finished.
 async fn interrupted(
     base: &SimulatedDisk,
     act: Act,
@@ -154,11 +156,11 @@ async fn interrupted(
     }
 }
 
-/// Looks at what is there, then does the act to its end. True when it was done before.
+/// Checks the state after a cut, then completes the action if necessary. Returns whether it had already been done.
 async fn check(disk: &SimulatedDisk, act: Act, before: &Found, after: &Found) -> Result<bool, String> {
     let mut disk = disk.clone();
     if disk.digest().is_multiple_of(2) {
-        // The power goes again while it opens.
+        // The power is cut again during the next start.
         disk.cut_power(1 + u64::from(disk.digest()) / 2 % OPEN_OPERATIONS);
         let opened = Shard::open_on(disk.clone(), plain_options());
         drop(select(opened.boxed_local(), disk.power_lost().boxed_local()).await);
@@ -179,7 +181,7 @@ async fn check(disk: &SimulatedDisk, act: Act, before: &Found, after: &Found) ->
     Ok(is_done)
 }
 
-/// Opens, and does the act.
+/// Opens the shard and performs the action.
 async fn perform(disk: &SimulatedDisk, act: Act, epoch: Epoch) -> Result<(), Refusal> {
     let shard = open(disk, epoch, act == Act::Compact).await?;
     match act {
@@ -195,7 +197,7 @@ async fn perform(disk: &SimulatedDisk, act: Act, epoch: Epoch) -> Result<(), Ref
     Ok(())
 }
 
-/// What a start finds, after a look at every row and file.
+/// The state of the chunk after a start. Checks every row and file on the way.
 async fn found(disk: &SimulatedDisk, act: Act, epoch: Epoch) -> Result<Found, String> {
     let opened = Shard::open_on(disk.clone(), plain_options()).await;
     let (shard, _) = opened.map_err(|error| format!("the shard does not open: {error}"))?;
@@ -231,7 +233,7 @@ async fn open(disk: &SimulatedDisk, epoch: Epoch, compacts: bool) -> Result<Shar
     Ok(shard)
 }
 
-/// Nothing is compacted by itself.
+/// Options without automatic compaction.
 fn plain_options() -> ShardOptions {
     let never = CompactionLimits { overlap_max: usize::MAX, small_count: usize::MAX, ..CompactionLimits::default() };
     ShardOptions { compaction: never, ..options() }
@@ -249,13 +251,14 @@ async fn write(shard: &Shard<SimulatedDisk>, number: i64, mode: WriteMode) -> Re
         chunk: CHUNK,
         epoch: Epoch(1),
         transaction: TransactionId { producer: ProducerId(1), sequence: Sequence(number as u64 + 1) },
-        low_water: Sequence(0),
+        settled: Settled::default(),
         piece: 0,
         command: CommandId(0),
         snapshot: Ts(1),
         schema_version: SchemaVersion(1),
         mode,
         rows: encode_rows(&rows).expect("rows of the schema"),
+        deleted: None,
     };
     shard.write(write).await.map(drop)
 }

@@ -1,4 +1,4 @@
-//! Moves messages, time and crashes by a seed.
+//! The simulated world: delivers messages, advances time and causes crashes, all by a seed.
 
 use std::collections::BTreeMap;
 
@@ -16,10 +16,10 @@ use crate::promises::{Label, Promises};
 const CHUNKS: u64 = 3;
 const GATEWAYS: usize = 3;
 const STEPS: usize = 3000;
-/// Messages in flight at most; beyond it repeats wait.
+/// Most messages in flight. While there are more, calls are not sent again.
 const MESSAGES_MAX: usize = 64;
 
-/// What a run came to.
+/// Statistics of a run without violations.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Summary {
     pub acknowledged: usize,
@@ -27,7 +27,7 @@ pub struct Summary {
     pub crashes: usize,
 }
 
-/// A broken promise, with the seed that shows it again.
+/// A violated promise, with the seed that reproduces it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Broken {
     pub seed: u64,
@@ -45,7 +45,7 @@ struct World {
     promises: Promises,
     next_label: Label,
     crashes: usize,
-    /// `MERIDIAN_SIM_TRACE`: every delivery is printed.
+    /// Set by `MERIDIAN_SIM_TRACE`: prints every delivery.
     is_traced: bool,
 }
 
@@ -97,13 +97,13 @@ impl World {
         Ok(())
     }
 
-    /// Oracle: each timestamp is above all before it.
+    /// The oracle: each timestamp is greater than all earlier ones.
     fn timestamp(&mut self) -> Ts {
         self.oracle += self.random.random_range(1..4);
         Ts(self.oracle)
     }
 
-    /// Any message in flight arrives: order is not kept. Some arrive twice, some never.
+    /// Delivers any message in flight, so the order is random. Some messages arrive twice, some never.
     fn deliver(&mut self) -> Result<(), String> {
         if self.messages.is_empty() {
             return Ok(());
@@ -147,7 +147,7 @@ impl World {
         }
     }
 
-    /// An idle gateway begins something; a busy one sends its calls.
+    /// Lets an idle gateway begin a transaction or read, and a busy one send its calls.
     fn drive(&mut self) {
         let number = self.random.random_range(0..self.gateways.len());
         if self.gateways[number].is_idle() {
@@ -174,7 +174,7 @@ impl World {
         self.gateways[number].begin_write(label, wanted, snapshot, &mut self.promises);
     }
 
-    /// Unanswered calls are sent again, to the newest epoch.
+    /// Sends unanswered calls again, with the current epoch.
     fn repeat(&mut self) {
         let number = self.random.random_range(0..self.gateways.len());
         if self.plant == Some(Plant::RepeatUnderNewIdentity) {
@@ -213,7 +213,7 @@ impl World {
     }
 }
 
-/// Routes are always the newest (R2).
+/// Sets the current epoch in a request: gateways always have the newest routes (R2).
 fn at_epoch(mut request: Request, newest: Epoch) -> Request {
     match &mut request {
         Request::Write(write) => write.epoch = newest,

@@ -1,12 +1,13 @@
-//! A shard on a bad disk keeps its promises under many seeds; planted bugs are caught.
+//! A shard on a bad disk keeps its promises under many seeds, and planted bugs are caught.
 //!
-//! A seed that fails prints the command that runs it again. More of them, for as long as it takes, from seed 5000 on:
-//! `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test --profile ci -p jepsen-sim --test engine loses_nothing -- --nocapture`.
+//! A failing seed is reported with the command that runs it again. To run more seeds without a time limit, from seed
+//! 5000 on: `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test --profile ci -p jepsen-sim --test engine
+//! loses_nothing -- --nocapture`.
 
 use jepsen_sim::engine::{ENGINE_PLANTS, EngineBroken, EnginePlant, EngineSummary, run};
 use jepsen_sim::seeds::{Seeds, again, planted};
 
-/// Less than a minute on two idle cores.
+/// Most seeds by default. They take less than a minute on two idle cores.
 const SEEDS_MOST: u64 = 3000;
 const PLANT_SEEDS: u64 = 2000;
 
@@ -38,7 +39,7 @@ fn the_same_seed_on_a_bad_disk_runs_the_same() {
 
 #[test]
 fn planted_bugs_on_a_bad_disk_are_caught() {
-    // Those that no disk can imitate are built in with debug assertions only.
+    // Bugs that no disk can imitate are compiled in only with debug assertions.
     let built_in = ENGINE_PLANTS.into_iter().filter(|plant| cfg!(debug_assertions) || !plant.is_overlooked());
     for plant in built_in {
         let caught = Seeds::up_to(PLANT_SEEDS).run(|seed| run(seed, Some(plant)));

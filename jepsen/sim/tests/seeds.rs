@@ -1,7 +1,8 @@
-//! Many seeds keep the promises; every planted bug is caught.
+//! Many seeds keep the promises, and every planted bug is caught.
 //!
-//! A seed that fails prints the command that runs it again. More of them, for as long as it takes, from seed 5000 on:
-//! `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test --profile ci -p jepsen-sim --test seeds keep_the_promises -- --nocapture`.
+//! A failing seed is reported with the command that runs it again. To run more seeds without a time limit, from seed
+//! 5000 on: `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test --profile ci -p jepsen-sim --test seeds
+//! keep_the_promises -- --nocapture`.
 
 use jepsen_sim::seeds::{Seeds, again, planted};
 use jepsen_sim::world::run;

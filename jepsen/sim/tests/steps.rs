@@ -1,13 +1,13 @@
-//! Flush, compaction, compression and removal, cut short at every operation of the disk; bugs in them are caught.
+//! Flush, compaction, compression and removal survive a power cut at every disk operation, and planted bugs are caught.
 //!
-//! A seed that fails prints the command that runs it again. More of them, all acts with each:
+//! A failing seed is reported with the command that runs it again. To run more seeds, each with all actions:
 //! `MERIDIAN_SIM_SEEDS=1000 cargo test --profile ci -p jepsen-sim --test steps every_operation -- --nocapture`.
 
 use jepsen_sim::engine::EnginePlant;
 use jepsen_sim::seeds::{Seeds, again, planted};
 use jepsen_sim::steps::{ACTS, Act, StepsSummary, run};
 
-/// Of each act; every one has all its operations.
+/// Most seeds for each action by default. Each seed covers all disk operations.
 const SEEDS_MOST: u64 = 6;
 const PLANT_SEEDS: u64 = 20;
 
@@ -28,7 +28,7 @@ fn power_cuts_at_every_operation_leave_the_state_before_or_after() {
 #[test]
 fn planted_bugs_in_each_act_are_caught() {
     for plant in [EnginePlant::SegmentsNotSynced, EnginePlant::ManifestsNotSynced, EnginePlant::FileNamesNotSynced] {
-        // A removal writes nothing that could be synced.
+        // Removing a chunk writes no files, so bugs in syncing them have no effect.
         for act in ACTS.into_iter().filter(|act| *act != Act::Remove || plant == EnginePlant::FileNamesNotSynced) {
             let caught = Seeds::up_to(PLANT_SEEDS).run(|seed| run(act, seed, Some(plant)));
             let (seed, broken) = caught.expect_err(&format!("{plant:?} is not caught in {act:?}"));

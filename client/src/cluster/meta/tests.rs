@@ -1,4 +1,4 @@
-//! What a proposer is told when answers are lost.
+//! The answers that a proposer gets when replies of the group are lost.
 
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -18,12 +18,12 @@ type Treat = fn(usize) -> Treatment;
 #[derive(Clone, Copy)]
 enum Treatment {
     Answer,
-    /// It took the proposal; the answer never comes.
+    /// The member takes the proposal but never answers.
     Swallow,
-    /// It took the proposal and does not know what became of it.
+    /// The member takes the proposal and answers that its outcome is unknown.
     Unknown,
     NotLeader,
-    /// It did not take it.
+    /// The member does not take the proposal.
     Unavailable,
     Refuse,
 }
@@ -100,7 +100,7 @@ impl Meta for Member {
     }
 }
 
-/// Proposes to a member that treats proposals so; also what the member took.
+/// Proposes a command to a member that behaves like this. Also returns the proposals that the member took.
 async fn propose(wait: Duration, treat: Treat) -> (Result<Reply, Refusal>, Vec<(u64, u64)>) {
     let member = Member { treat, taken: Arc::default(), asked: Arc::default() };
     let channels = Channels::new();
@@ -148,7 +148,7 @@ async fn a_proposal_that_nobody_took_is_surely_not_applied() {
         assert_eq!(proposed.unwrap_err().sqlstate(), "57P03");
         assert_eq!(taken, []);
     }
-    // Nobody listens at all.
+    // No process listens on this port.
     let port = std::net::TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
     let client = MetaClient::new(Channels::new(), vec![port.to_string()]);
     let proposed = client.propose(Command::AllocateProducer, Instant::now() + SHORT).await;

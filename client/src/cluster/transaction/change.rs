@@ -1,0 +1,108 @@
+//! Changes and deletes rows. A deleted row is named by a hash of its values (R19); the new rows of a change travel in
+//! the same piece.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use arrow::array::{RecordBatch, RecordBatchOptions};
+use meridian_proto::catalog::Table;
+use meridian_proto::row_hash::{numbers_of_times, row_hashes};
+use meridian_proto::{ChunkId, Refusal, Ts, wire};
+
+use super::{StatementStamp, Transaction};
+
+/// The deleted and the new rows of one chunk.
+#[derive(Default)]
+struct Part {
+    gone: Option<wire::DeletedRows>,
+    come: Option<RecordBatch>,
+}
+
+impl Transaction {
+    /// Deletes rows that the statement read at its snapshot, and adds others. Both batches have all columns of the
+    /// table. `is_all`: the statement is the whole transaction. If it touches one chunk only, that chunk commits it in
+    /// one phase; [`Self::commit`] must follow.
+    ///
+    /// # Errors
+    /// The first refusal. After it the transaction can only be aborted. `Conflict`: another transaction has changed a
+    /// row.
+    pub async fn change(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+        stamp: StatementStamp,
+        is_all: bool,
+    ) -> Result<(), Refusal> {
+        let mut parts: BTreeMap<ChunkId, Part> = BTreeMap::new();
+        if gone.num_rows() > 0 {
+            for (chunk, cell) in self.inner.locate(table, gone, stamp.version).await? {
+                parts.entry(chunk).or_default().gone = Some(deleted_rows(table, &cell.rows)?);
+            }
+        }
+        if come.num_rows() > 0 {
+            for (chunk, cell) in self.inner.locate(table, come, stamp.version).await? {
+                parts.entry(chunk).or_default().come = Some(cell.rows);
+            }
+        }
+        self.send_parts(table, parts, stamp, is_all).await
+    }
+
+    /// Deletes all rows of the table that the statement sees. Otherwise like [`Self::change`].
+    pub async fn empty(&mut self, table: &Arc<Table>, stamp: StatementStamp, is_all: bool) -> Result<(), Refusal> {
+        let deadline = tokio::time::Instant::now() + super::WRITE_TIMEOUT;
+        let view = self.inner.cluster.catalog.wait_for(stamp.version, deadline).await?;
+        let all = || wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
+        let part = |chunk: ChunkId| (chunk, Part { gone: Some(all()), come: None });
+        let parts = view.chunks_of(table.id).map(|chunk| part(chunk.id)).collect();
+        self.send_parts(table, parts, stamp, is_all).await
+    }
+
+    async fn send_parts(
+        &mut self,
+        table: &Arc<Table>,
+        parts: BTreeMap<ChunkId, Part>,
+        stamp: StatementStamp,
+        is_all: bool,
+    ) -> Result<(), Refusal> {
+        self.check_failed()?;
+        self.core.note_snapshot(stamp.snapshot);
+        let is_one_phase = is_all && parts.len() == 1 && !self.core.has_writes();
+        let options = RecordBatchOptions::new().with_row_count(Some(0));
+        let schema = table.schema.arrow();
+        let columns = schema.fields().iter().map(|field| arrow::array::new_empty_array(field.data_type())).collect();
+        let nothing = RecordBatch::try_new_with_options(schema, columns, &options);
+        let nothing = nothing.map_err(|error| Refusal::Protocol(error.to_string()))?;
+        for (chunk, part) in parts {
+            let rows = part.come.unwrap_or_else(|| nothing.clone());
+            if is_one_phase {
+                let piece = self.core.only(chunk);
+                let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
+                request.deleted = part.gone;
+                let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
+                    self.failed = Some(refusal.clone());
+                })?;
+                self.core.committed_at_once(Ts(response.commit));
+                return Ok(());
+            }
+            let piece = self.core.stage(chunk);
+            self.start_piece(piece, rows, part.gone, table.schema.version, stamp).await?;
+        }
+        self.settle().await
+    }
+}
+
+/// The hashes of the rows and the range of their times.
+pub(super) fn deleted_rows(table: &Table, rows: &RecordBatch) -> Result<wire::DeletedRows, Refusal> {
+    let columns = table.schema.columns.iter().map(|column| column.id).zip(rows.columns());
+    let hashes = row_hashes(columns, rows.num_rows()).map_err(|error| Refusal::Protocol(error.to_string()))?;
+    let time = table.hypertable().and_then(|hypertable| table.schema.position_of(hypertable.time_column));
+    let times = time.map(|time| numbers_of_times(rows.column(time))).transpose();
+    let times = times.map_err(|error| Refusal::Protocol(error.to_string()))?;
+    Ok(wire::DeletedRows {
+        time_min: times.as_ref().and_then(arrow::compute::min),
+        time_max: times.as_ref().and_then(arrow::compute::max),
+        all: false,
+        hashes: hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect(),
+    })
+}

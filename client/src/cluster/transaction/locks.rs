@@ -1,0 +1,268 @@
+//! Locks of a transaction, held until its end: on keys before rows are inserted with them, on rows before they are
+//! changed (R21).
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use futures::future::join_all;
+use meridian_proto::catalog::Table;
+use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, TransactionId, WIRE_VERSION, wire};
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::{Inner, Patience, Route, Transaction, WRITE_TIMEOUT, change, wire_transaction};
+use crate::cluster::coordinator::End;
+
+/// Longest time for which a data node waits for a lock before it answers. The gateway then asks again.
+const WAIT_AT_NODE: Duration = Duration::from_secs(5);
+/// Wait after which a transaction looks for a deadlock, and the interval of further checks.
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Age from which a lock is confirmed before the commit. A node cannot restart and give the lock to another transaction
+/// within this time.
+const CONFIRM_AFTER: Duration = Duration::from_millis(200);
+
+/// The locks wanted in one chunk.
+#[derive(Clone, Debug, Default)]
+pub struct Lock {
+    /// Hashes of keys or rows that no other transaction may have locked.
+    pub exclusive: Vec<u64>,
+    pub shared: Vec<u64>,
+    /// Rows that must be unchanged since the statement's snapshot.
+    pub unchanged: Option<wire::DeletedRows>,
+}
+
+/// How long to wait for locks of other transactions.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LockWait {
+    /// Not at all: NOWAIT and SKIP LOCKED.
+    No,
+    /// Up to `lock_timeout`.
+    AtMost(Duration),
+    ForEver,
+}
+
+/// Chunks and nodes at which the transaction holds locks.
+#[derive(Debug, Default)]
+pub(super) struct Held {
+    chunks: BTreeMap<ChunkId, Instant>,
+    nodes: BTreeSet<NodeId>,
+}
+
+impl Transaction {
+    /// Splits the rows by the chunks that hold them or will hold them.
+    pub async fn by_chunk(
+        &self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        version: CatalogVersion,
+    ) -> Result<Vec<(ChunkId, RecordBatch)>, Refusal> {
+        let parts = self.inner.locate(table, rows, version).await?;
+        Ok(parts.into_iter().map(|(chunk, part)| (chunk, part.rows)).collect())
+    }
+
+    /// Locks hashes of a chunk, all or none. `false`: another transaction holds some of them, and `wait` is `No`.
+    ///
+    /// # Errors
+    /// `Conflict`: a row of `unchanged` was changed since the snapshot, or the chunk's node has restarted. 55P03 and
+    /// 40P01 as in PostgreSQL.
+    pub async fn lock(
+        &mut self,
+        chunk: ChunkId,
+        lock: Lock,
+        snapshot: meridian_proto::Ts,
+        wait: LockWait,
+    ) -> Result<bool, Refusal> {
+        self.check_failed()?;
+        let started = Instant::now();
+        let request = wire::LockRequest {
+            wire_version: WIRE_VERSION,
+            catalog_version: 0,
+            chunk: None,
+            transaction: Some(wire_transaction(self.id)),
+            exclusive: packed(&lock.exclusive),
+            shared: packed(&lock.shared),
+            all: lock.unchanged.as_ref().is_some_and(|rows| rows.all),
+            has_locks: self.held.chunks.contains_key(&chunk),
+            wait_ms: 0,
+            rows: lock.unchanged,
+            snapshot: snapshot.0,
+        };
+        self.inner.open.note_locks(self.id.sequence.0, chunk);
+        loop {
+            let left = match wait {
+                LockWait::No => Duration::ZERO,
+                LockWait::AtMost(most) => most.saturating_sub(started.elapsed()).min(WAIT_AT_NODE),
+                LockWait::ForEver => WAIT_AT_NODE,
+            };
+            let request = wire::LockRequest { wait_ms: left.as_millis() as u32, ..request.clone() };
+            let asked = self.inner.ask_for_lock(chunk, request);
+            let (response, node) = tokio::select! {
+                response = asked => response?,
+                () = self.inner.deadlock(self.id) => return Err(refused("40P01", "deadlock detected")),
+            };
+            self.held.nodes.insert(node);
+            if response.is_locked {
+                self.held.chunks.insert(chunk, Instant::now());
+                return Ok(true);
+            }
+            match wait {
+                LockWait::No => return Ok(false),
+                LockWait::AtMost(most) if started.elapsed() >= most => {
+                    return Err(refused("55P03", "canceling statement due to lock timeout"));
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Locks a whole chunk as soon as it has no undecided deletions.
+    pub async fn lock_all(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
+        let mut pause = super::RETRY_PAUSE_MIN;
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        loop {
+            let rows = wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
+            let lock = Lock { unchanged: Some(rows), ..Lock::default() };
+            // No snapshot is newer than this one, so no committed change counts as a conflict.
+            match self.lock(chunk, lock, meridian_proto::Ts(u64::MAX), wait).await {
+                Err(Refusal::Conflict(_)) if Instant::now() < deadline => tokio::time::sleep(pause).await,
+                locked => return locked.map(drop),
+            }
+            pause = (pause * 2).min(super::RETRY_PAUSE_MAX);
+        }
+    }
+
+    /// Checks that locks in chunks without a stage still exist. A node that restarted has lost them, and others may
+    /// have changed the rows that the transaction relies on.
+    pub(super) async fn confirm_locks(&self) -> Result<(), Refusal> {
+        let staged = match self.core.end() {
+            End::Decide(decide) => decide.participants,
+            End::Nothing | End::Committed(_) => return Ok(()),
+        };
+        let is_old = |since: &Instant| since.elapsed() >= CONFIRM_AFTER;
+        let due = self.held.chunks.iter().filter(|(chunk, since)| is_old(since) && !staged.contains(chunk));
+        let asked = due.map(|(chunk, _)| {
+            let request = wire::LockRequest {
+                wire_version: WIRE_VERSION,
+                transaction: Some(wire_transaction(self.id)),
+                has_locks: true,
+                ..wire::LockRequest::default()
+            };
+            self.inner.ask_for_lock(*chunk, request)
+        });
+        join_all(asked).await.into_iter().try_for_each(|confirmed| confirmed.map(drop))
+    }
+}
+
+impl Inner {
+    async fn ask_for_lock(
+        &self,
+        chunk: ChunkId,
+        request: wire::LockRequest,
+    ) -> Result<(wire::LockResponse, NodeId), Refusal> {
+        let waited = Duration::from_millis(request.wait_ms.into());
+        let patience = Patience { deadline: Instant::now() + WRITE_TIMEOUT + waited, outlasts_nodes: false };
+        let attempt = |route: Route, deadline| {
+            let mut request = request.clone();
+            request.chunk = Some(route.chunk);
+            request.catalog_version = route.version.0;
+            async move { self.cluster.lock(route.node, request, deadline).await.map(|response| (response, route.node)) }
+        };
+        self.until(chunk, patience, attempt).await.map_err(|error| error.refusal)
+    }
+
+    /// Returns when the transaction is part of a deadlock and is the youngest in it.
+    async fn deadlock(&self, own: TransactionId) {
+        loop {
+            tokio::time::sleep(DEADLOCK_TIMEOUT).await;
+            let view = self.cluster.catalog.current();
+            let deadline = Instant::now() + DEADLOCK_TIMEOUT;
+            let asked = view.data_nodes().map(|node| self.cluster.waits(node.id, deadline));
+            let mut edges: BTreeMap<TransactionId, BTreeSet<TransactionId>> = BTreeMap::new();
+            for answer in join_all(asked).await {
+                match answer {
+                    Ok(response) => response.waits.into_iter().for_each(|wait| note(&mut edges, wait)),
+                    Err(error) => debug!(error = %error.refusal, "who waits for whom is not known of a node"),
+                }
+            }
+            if is_victim(&edges, own) {
+                return;
+            }
+        }
+    }
+}
+
+fn note(edges: &mut BTreeMap<TransactionId, BTreeSet<TransactionId>>, wait: wire::Wait) {
+    let id = |wire: wire::Transaction| TransactionId::try_from(wire).ok();
+    if let Some(waiter) = wait.waiter.and_then(id) {
+        edges.entry(waiter).or_default().extend(wait.holders.into_iter().filter_map(id));
+    }
+}
+
+/// Whether this transaction is in a cycle of waits, and none in that cycle is younger. Sequences of different gateways
+/// say little about time, but every member of the cycle comes to the same answer.
+fn is_victim(edges: &BTreeMap<TransactionId, BTreeSet<TransactionId>>, own: TransactionId) -> bool {
+    let reach = |from: TransactionId| {
+        let (mut found, mut next) = (BTreeSet::new(), vec![from]);
+        while let Some(at) = next.pop() {
+            next.extend(edges.get(&at).into_iter().flatten().copied().filter(|to| found.insert(*to)));
+        }
+        found
+    };
+    let ahead = reach(own);
+    let age = |id: &TransactionId| (id.sequence, id.producer);
+    ahead.contains(&own)
+        && ahead.iter().filter(|other| reach(**other).contains(&own)).all(|other| age(other) <= age(&own))
+}
+
+/// Releases the locks. A node that does not get the message releases them when the gateway's renewals stop.
+pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<Held>) {
+    let Some(Held { nodes, .. }) = held.filter(|held| !held.nodes.is_empty()) else { return };
+    let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
+    let inner = Arc::clone(inner);
+    runtime.spawn(async move {
+        let deadline = Instant::now() + WRITE_TIMEOUT;
+        let told = nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
+        for answer in join_all(told).await {
+            if let Err(error) = answer {
+                debug!(transaction = %id, error = %error.refusal, "locks not given back");
+            }
+        }
+    });
+}
+
+/// Locks for rows that must be unchanged since they were read.
+pub fn rows_to_lock(table: &Table, rows: &RecordBatch) -> Result<Lock, Refusal> {
+    let rows = change::deleted_rows(table, rows)?;
+    // The low half of each row's hash.
+    let exclusive = rows.hashes.as_chunks::<16>().0.iter().map(|hash| u128::from_le_bytes(*hash) as u64).collect();
+    Ok(Lock { exclusive, shared: Vec::new(), unchanged: Some(rows) })
+}
+
+fn packed(hashes: &[u64]) -> Vec<u8> {
+    hashes.iter().flat_map(|hash| hash.to_le_bytes()).collect()
+}
+
+fn refused(sqlstate: &str, message: &str) -> Refusal {
+    Refusal::Statement { sqlstate: sqlstate.to_owned(), message: message.to_owned() }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::{ProducerId, Sequence};
+
+    use super::*;
+
+    fn id(sequence: u64) -> TransactionId {
+        TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) }
+    }
+
+    #[test]
+    fn the_youngest_of_a_ring_gives_way() {
+        let ring = [(1, vec![2]), (2, vec![3, 9]), (3, vec![1]), (4, vec![1])];
+        let edges = ring.into_iter().map(|(from, to)| (id(from), to.into_iter().map(id).collect())).collect();
+        let victims: Vec<u64> = (1..=9).filter(|one| is_victim(&edges, id(*one))).collect();
+        assert_eq!(victims, [3], "4 waits for the ring, 9 for nobody");
+    }
+}

@@ -1,0 +1,71 @@
+//! The calls for locks: on keys before rows are inserted with them, on rows before they are changed (R21).
+
+use std::time::Duration;
+
+use meridian_engine::Shard;
+use meridian_proto::{Refusal, TransactionId, Ts, wire};
+use tokio::time::Instant;
+
+use crate::bridge::Lane;
+use crate::locks::{Locked, Wanted};
+use crate::request::{LockCall, WriteCall};
+use crate::service::Inner;
+
+/// Longest wait for locked rows by a write that is a whole transaction.
+const ROWS_WAIT: Duration = Duration::from_secs(10);
+
+impl Inner {
+    pub(crate) async fn lock(&self, call: LockCall) -> Result<wire::LockResponse, Refusal> {
+        let seat = self.seat(call.version, call.chunk).await?;
+        let (chunk, transaction) = (call.chunk, call.transaction);
+        let deadline = Instant::now() + call.wait;
+        match self.locks.acquire(chunk.chunk, transaction, &call.wanted, call.has_locks, deadline).await? {
+            Locked::Yes => {}
+            Locked::Busy(holders) => {
+                let holders = holders.into_iter().map(Into::into).collect();
+                return Ok(wire::LockResponse { is_locked: false, holders });
+            }
+        }
+        if let Some((rows, snapshot)) = call.rows {
+            let check = move |shard: Shard| async move {
+                shard.check_unchanged(chunk.chunk, chunk.epoch, transaction, snapshot, &rows)
+            };
+            seat.shard.call(Lane::Write, check).await?;
+        }
+        Ok(wire::LockResponse { is_locked: true, holders: Vec::new() })
+    }
+
+    /// Waits for other transactions' locks on the rows that a write deletes. Only a write that is a whole transaction
+    /// needs this: any other has locked its rows before.
+    pub(crate) async fn wait_for_rows(&self, call: &WriteCall) -> Result<(), Refusal> {
+        let Some(deleted) = &call.deleted else { return Ok(()) };
+        let exclusive = deleted.hashes.iter().flatten().map(|hash| *hash as u64).collect();
+        let wanted = Wanted { exclusive, shared: Vec::new(), all: deleted.hashes.is_none() };
+        let deadline = Instant::now() + ROWS_WAIT;
+        match self.locks.wait_free(call.chunk.chunk, call.transaction, &wanted, deadline).await {
+            Locked::Yes => Ok(()),
+            Locked::Busy(_) => Err(Refusal::Conflict("rows are locked by another transaction".to_owned())),
+        }
+    }
+
+    pub(crate) fn unlock(&self, transactions: impl IntoIterator<Item = TransactionId>) {
+        transactions.into_iter().for_each(|transaction| self.locks.release(transaction));
+    }
+
+    /// Releases the locks of transactions whose gateway is silent (R13).
+    pub(crate) fn unlock_silent(&self, now: Instant) {
+        let silent = self.locks.holders().into_iter().filter(|(id, since)| self.renewals.is_silent(*id, *since, now));
+        self.unlock(silent.map(|(transaction, _)| transaction).collect::<Vec<_>>());
+    }
+
+    pub(crate) fn waits(&self) -> wire::WaitsResponse {
+        let wait = |(waiter, holders): (TransactionId, Vec<TransactionId>)| wire::Wait {
+            waiter: Some(waiter.into()),
+            holders: holders.into_iter().map(Into::into).collect(),
+        };
+        wire::WaitsResponse { waits: self.locks.waits().into_iter().map(wait).collect() }
+    }
+}
+
+/// Rows with the snapshot at which they were read.
+pub type SeenRows = (std::sync::Arc<meridian_engine::DeletedRows>, Ts);

@@ -1,0 +1,126 @@
+//! Locks of transactions on keys and rows, for the chunks that this node leads (R21). They are kept in memory only.
+//! After a restart, an undecided transaction therefore locks each chunk that it wrote to as a whole.
+
+mod table;
+
+use std::collections::HashSet;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+
+use meridian_proto::{ChunkId, Refusal, TransactionId};
+use table::LockTable;
+pub use table::Wanted;
+use tokio::sync::Notify;
+use tokio::time::Instant;
+
+#[derive(Default)]
+pub struct Locks {
+    table: Mutex<LockTable>,
+    released: Notify,
+}
+
+/// The result of an attempt to lock. `Busy` lists the transactions that hold conflicting locks.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Locked {
+    Yes,
+    Busy(Vec<TransactionId>),
+}
+
+/// Removes a waiting transaction's entry when dropped, even if the wait is canceled.
+struct Waiting<'a> {
+    locks: &'a Locks,
+    transaction: TransactionId,
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        self.locks.lock().end_wait(self.transaction);
+    }
+}
+
+impl Locks {
+    /// Locks all that is wanted, or nothing. Waits until `deadline` for conflicting locks.
+    pub async fn acquire(
+        &self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        wanted: &Wanted,
+        has_locks: bool,
+        deadline: Instant,
+    ) -> Result<Locked, Refusal> {
+        if has_locks && !self.lock().knows(transaction) {
+            return Err(Refusal::Conflict(
+                "a data node was started again and knows no more what was locked".to_owned(),
+            ));
+        }
+        let take = |table: &mut LockTable| table.acquire(chunk, transaction, wanted);
+        Ok(self.wait_until(transaction, deadline, take).await.map_or_else(Locked::Busy, |()| Locked::Yes))
+    }
+
+    /// Waits until none of these hashes is locked by another transaction.
+    pub async fn wait_free(
+        &self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        wanted: &Wanted,
+        deadline: Instant,
+    ) -> Locked {
+        let look = |table: &mut LockTable| table.check(chunk, transaction, wanted);
+        self.wait_until(transaction, deadline, look).await.map_or_else(Locked::Busy, |()| Locked::Yes)
+    }
+
+    async fn wait_until(
+        &self,
+        transaction: TransactionId,
+        deadline: Instant,
+        mut attempt: impl FnMut(&mut LockTable) -> Result<(), Vec<TransactionId>>,
+    ) -> Result<(), Vec<TransactionId>> {
+        let mut waiting = None;
+        loop {
+            // Registered before the attempt, so that a release in between is not missed.
+            let released = self.released.notified();
+            let holders = match attempt(&mut self.lock()) {
+                Ok(()) => return Ok(()),
+                Err(holders) => holders,
+            };
+            if Instant::now() >= deadline {
+                return Err(holders);
+            }
+            self.lock().note_wait(transaction, holders);
+            waiting.get_or_insert_with(|| Waiting { locks: self, transaction });
+            // Either locks were released or the deadline has passed. Both are a reason to try again.
+            let _ = tokio::time::timeout_at(deadline, released).await;
+        }
+    }
+
+    pub fn release(&self, transaction: TransactionId) {
+        if self.lock().release(transaction) {
+            self.released.notify_waiters();
+        }
+    }
+
+    /// Transactions with locks, and the time of the first.
+    pub fn holders(&self) -> Vec<(TransactionId, Instant)> {
+        self.lock().holders()
+    }
+
+    /// Locks the whole chunk for each stage that was undecided when the process started.
+    pub fn presume(&self, open: HashSet<(ChunkId, TransactionId)>) {
+        self.lock().presume(open);
+    }
+
+    /// Keeps only those of the presumed locks whose stages are in `open`. The other transactions are decided.
+    pub fn keep_presumed(&self, open: &HashSet<(ChunkId, TransactionId)>) {
+        if self.lock().keep_presumed(open) {
+            self.released.notify_waiters();
+        }
+    }
+
+    /// The waiting transactions, each with those that it waits for.
+    pub fn waits(&self) -> Vec<(TransactionId, Vec<TransactionId>)> {
+        self.lock().waits()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, LockTable> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}

@@ -1,0 +1,85 @@
+//! The latest renewal of each transaction by its gateway (R13). Kept in memory only: after a restart every gateway has
+//! the whole time again.
+
+use std::collections::HashMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use meridian_proto::{ChunkId, TransactionId};
+use tokio::time::Instant;
+
+/// Time without a renewal after which a transaction is aborted. Gateways renew every two seconds.
+pub const SILENCE_MAX: Duration = Duration::from_secs(6);
+
+#[derive(Default)]
+pub struct Renewals(Mutex<Inner>);
+
+#[derive(Default)]
+struct Inner {
+    heard: HashMap<TransactionId, Instant>,
+    /// Time of the first question for each transaction that its holder does not know.
+    unknown: HashMap<(ChunkId, TransactionId), Instant>,
+}
+
+impl Renewals {
+    pub fn renew(&self, transaction: TransactionId, now: Instant) {
+        self.lock().heard.insert(transaction, now);
+    }
+
+    /// Notes that a holder was asked for a transaction that it does not know.
+    pub fn note_unknown(&self, holder: ChunkId, transaction: TransactionId, now: Instant) {
+        self.lock().unknown.entry((holder, transaction)).or_insert(now);
+    }
+
+    /// Whether the transaction's gateway has been silent for too long. `since`: when the transaction was first seen.
+    pub fn is_silent(&self, transaction: TransactionId, since: Instant, now: Instant) -> bool {
+        let heard = self.lock().heard.get(&transaction).copied();
+        now - heard.map_or(since, |heard| heard.max(since)) >= SILENCE_MAX
+    }
+
+    /// Removes and returns the unknown transactions that were not renewed since the first question. Old renewals are
+    /// dropped, too.
+    pub fn take_unknown(&self, now: Instant) -> Vec<(ChunkId, TransactionId)> {
+        let mut inner = self.lock();
+        inner.heard.retain(|_, heard| now - *heard < SILENCE_MAX);
+        let Inner { heard, unknown } = &mut *inner;
+        let mut silent = Vec::new();
+        unknown.retain(|(holder, transaction), since| {
+            let is_waiting = now - *since < SILENCE_MAX || heard.contains_key(transaction);
+            if !is_waiting {
+                silent.push((*holder, *transaction));
+            }
+            is_waiting
+        });
+        silent
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Inner> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::{ProducerId, Sequence};
+
+    use super::*;
+
+    #[test]
+    fn only_the_whole_time_without_a_word_is_silence() {
+        let (renewals, start) = (Renewals::default(), Instant::now());
+        let id = |sequence| TransactionId { producer: ProducerId(1), sequence: Sequence(sequence) };
+        assert!(!renewals.is_silent(id(1), start, start));
+        assert!(renewals.is_silent(id(1), start, start + SILENCE_MAX));
+        renewals.renew(id(1), start + SILENCE_MAX / 2);
+        assert!(!renewals.is_silent(id(1), start, start + SILENCE_MAX));
+        assert!(renewals.is_silent(id(1), start, start + SILENCE_MAX * 2));
+
+        renewals.note_unknown(ChunkId(7), id(1), start);
+        renewals.note_unknown(ChunkId(7), id(2), start);
+        renewals.renew(id(1), start + SILENCE_MAX / 2);
+        assert_eq!(renewals.take_unknown(start + SILENCE_MAX), [(ChunkId(7), id(2))]);
+        assert_eq!(renewals.take_unknown(start + SILENCE_MAX * 2), [(ChunkId(7), id(1))]);
+        assert_eq!(renewals.take_unknown(start + SILENCE_MAX * 3), []);
+    }
+}

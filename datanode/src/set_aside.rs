@@ -1,0 +1,71 @@
+//! Sets aside rows of a transaction whose outcome is lost. An older release could drop the chunk that had decided it.
+//! Neither showing nor hiding such rows is right, so they are moved to a table of their own.
+
+use std::time::Duration;
+
+use arrow::array::RecordBatch;
+use meridian_client::cluster::transaction::StatementStamp;
+use meridian_client::cluster::{CommitError, Transactions};
+use meridian_engine::Shard;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::{Command, CreateTable, Reply};
+use meridian_proto::schema::Column;
+use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId};
+use tokio::time::Instant;
+use tracing::warn;
+
+use crate::bridge::Lane;
+use crate::service::Inner;
+
+const STEP_WAIT: Duration = Duration::from_secs(10);
+
+impl Inner {
+    /// Copies the rows into the table `undecided_<name>`, then removes them from the chunk. After a crash in between,
+    /// the next start copies them again.
+    pub(crate) async fn set_aside(&self, chunk: ChunkId, transaction: TransactionId) -> Result<(), Refusal> {
+        let view = self.cluster.catalog.current();
+        let known = view.chunk(chunk).ok_or(Refusal::Dropping(chunk))?;
+        let table = view.table(known.table).ok_or(Refusal::Dropping(chunk))?;
+        let (_, shard) = view.shard_of(known).ok_or(Refusal::Dropping(chunk))?;
+        let shard = &self.office.shards()[usize::from(shard.0)];
+        let read = move |shard: Shard| async move { shard.staged_rows(chunk, transaction).await };
+        let batches = shard.call(Lane::Scan, read).await?;
+        let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();
+        let name = format!("undecided_{}", table.name);
+        if rows > 0 {
+            self.copy_into(&name, table, batches).await?;
+        }
+        let (from, into) = (&table.name, &name);
+        warn!(%transaction, from, into, rows, "set aside rows whose transaction nobody can decide any more");
+        self.resolve_stage(chunk, transaction, None).await
+    }
+
+    async fn copy_into(&self, name: &str, like: &Table, batches: Vec<RecordBatch>) -> Result<(), Refusal> {
+        let deadline = Instant::now() + STEP_WAIT;
+        let free = |column: &Column| Column { not_null: false, default: None, ..column.clone() };
+        let create = CreateTable {
+            namespace: like.namespace.clone(),
+            name: name.to_owned(),
+            columns: like.schema.columns.iter().map(free).collect(),
+            if_not_exists: true,
+            ..Default::default()
+        };
+        let (_, version) = self.cluster.meta.propose(Command::CreateTable(create), deadline).await?;
+        let view = self.cluster.catalog.wait_for(version, deadline).await?;
+        let table = view.table_by_name(&like.namespace, name);
+        let table = table.ok_or_else(|| Refusal::Conflict(format!("table {name} was dropped")))?;
+        let Reply::Producer(producer) = self.cluster.meta.propose(Command::AllocateProducer, deadline).await?.0 else {
+            return Err(Refusal::Protocol("no producer number".to_owned()));
+        };
+        let (snapshot, version) = self.cluster.meta.timestamp(deadline).await?;
+        let stamp = StatementStamp { snapshot, version, command: CommandId(0) };
+        let mut copy = Transactions::new(self.cluster.clone(), producer).begin();
+        for batch in batches {
+            let columns = batch.columns().to_vec();
+            let batch = RecordBatch::try_new(table.schema.arrow(), columns);
+            let batch = batch.map_err(|error| Refusal::Conflict(format!("table {name} has other columns: {error}")))?;
+            copy.insert(table, batch, stamp).await?;
+        }
+        copy.commit().await.map(drop).map_err(|error: CommitError| error.into())
+    }
+}

@@ -1,0 +1,190 @@
+//! Ends transactions that gateways left open (R13). A holder aborts a transaction whose gateway is silent. A
+//! participant asks the holder for the outcome. If the holder's chunk was dropped, the participant aborts: a holder is
+//! deleted only after it has told all participants its decisions (R14).
+
+use std::collections::{HashMap, HashSet};
+use std::time::Duration;
+
+use futures::future::join_all;
+use futures::{StreamExt, stream};
+use meridian_engine::{Answer as Outcome, Decision, OpenStage, Shard};
+use meridian_proto::{ChunkId, Refusal, TransactionId, Ts};
+use tokio::time::Instant;
+use tracing::{debug, info};
+
+use crate::bridge::{Lane, ShardHandle};
+use crate::renewals::SILENCE_MAX;
+use crate::request::{ChunkRef, DecideCall, ResolveCall};
+use crate::service::{Heard, Inner, Service, outcome_of, resolve_at};
+
+/// Interval at which a node looks for abandoned transactions.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Transactions that are ended concurrently.
+const AT_ONCE: usize = 16;
+/// Longest wait for another node's answer about a transaction.
+const RECALL_WAIT: Duration = Duration::from_secs(5);
+
+/// Time at which this process first saw each undecided stage.
+type FirstSeen = HashMap<(ChunkId, TransactionId), Instant>;
+
+impl Service {
+    /// Ends abandoned transactions for as long as the node runs.
+    pub async fn settle_for_ever(self) {
+        let mut first_seen = FirstSeen::new();
+        let found = self.0.open_stages().await;
+        self.0.locks.presume(found.iter().map(|stage| (stage.chunk, stage.transaction)).collect());
+        loop {
+            tokio::time::sleep(LOOK_EVERY).await;
+            self.0.settle_once(&mut first_seen).await;
+        }
+    }
+}
+
+impl Inner {
+    async fn settle_once(&self, first_seen: &mut FirstSeen) {
+        let now = Instant::now();
+        let stages = self.open_stages().await;
+        let open: HashSet<_> = stages.iter().map(|stage| (stage.chunk, stage.transaction)).collect();
+        first_seen.retain(|key, _| open.contains(key));
+        self.locks.keep_presumed(&open);
+        self.unlock_silent(now);
+        let is_due = |stage: &OpenStage| {
+            let since = *first_seen.entry((stage.chunk, stage.transaction)).or_insert(now);
+            stage.is_old || self.renewals.is_silent(stage.transaction, since, now)
+        };
+        let due: Vec<OpenStage> = stages.into_iter().filter(is_due).collect();
+        let settled = stream::iter(due).for_each_concurrent(AT_ONCE, |stage| async move {
+            if let Err(error) = self.settle_stage(stage).await {
+                debug!(transaction = %stage.transaction, chunk = %stage.chunk, %error, "not settled yet");
+            }
+        });
+        settled.await;
+        for (holder, transaction) in self.renewals.take_unknown(now) {
+            if let Err(error) = self.abort_here(holder, transaction).await {
+                debug!(%transaction, %holder, %error, "not aborted yet");
+                self.renewals.note_unknown(holder, transaction, now - SILENCE_MAX);
+            }
+        }
+    }
+
+    async fn open_stages(&self) -> Vec<OpenStage> {
+        let asked = self.office.shards().iter().map(|shard| async move {
+            shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.open_stages()) }).await
+        });
+        // A shard that is stopping is left out: the next start settles its stages.
+        join_all(asked).await.into_iter().flatten().flatten().collect()
+    }
+
+    async fn settle_stage(&self, stage: OpenStage) -> Result<(), Refusal> {
+        let OpenStage { chunk, transaction, holder, is_old } = stage;
+        if holder == chunk {
+            // A stage of an older release is not aborted at its holder. Only stages whose holder is gone are urgent.
+            return if is_old { Ok(()) } else { self.abort_here(chunk, transaction).await };
+        }
+        let commit = match self.ask_holder(transaction, holder, Ts(0)).await? {
+            Heard::Outcome(Outcome::Committed { commit, .. }) => Some(commit),
+            Heard::Outcome(Outcome::Aborted) => None,
+            Heard::Outcome(Outcome::Undecided | Outcome::Unknown) => return Ok(()),
+            Heard::HolderGone if is_old => match self.recall(transaction).await? {
+                Some(Decision::Committed(commit)) => Some(commit),
+                Some(Decision::Aborted) => None,
+                None => return self.set_aside(chunk, transaction).await,
+            },
+            Heard::HolderGone => None,
+        };
+        info!(%transaction, %chunk, ?commit, "settled a transaction that its gateway left");
+        self.resolve_stage(chunk, transaction, commit).await
+    }
+
+    /// Tells a chunk of this node how a transaction ended.
+    pub(crate) async fn resolve_stage(
+        &self,
+        chunk: ChunkId,
+        transaction: TransactionId,
+        commit: Option<Ts>,
+    ) -> Result<(), Refusal> {
+        let (version, chunk) = self.reference(chunk)?;
+        self.resolve(ResolveCall { version, chunk, transaction, commit }).await
+    }
+
+    /// Aborts a transaction at its holder on this node, unless the holder has already decided.
+    async fn abort_here(&self, holder: ChunkId, transaction: TransactionId) -> Result<(), Refusal> {
+        let (version, holder) = self.reference(holder)?;
+        info!(%transaction, holder = %holder.chunk, "aborting a transaction whose gateway is silent");
+        let abort = DecideCall {
+            version,
+            holder,
+            transaction,
+            commit: false,
+            max_read: Ts(0),
+            participants: vec![],
+            pieces: 0,
+        };
+        self.decide(abort).await.map(drop)
+    }
+
+    fn reference(&self, chunk: ChunkId) -> Result<(meridian_proto::CatalogVersion, ChunkRef), Refusal> {
+        let view = self.cluster.catalog.current();
+        let known = view.chunk(chunk).ok_or(Refusal::Dropping(chunk))?;
+        Ok((view.version(), ChunkRef { chunk, epoch: known.epoch }))
+    }
+
+    /// Ends a transaction at a holder whose table was dropped. An undecided transaction is aborted.
+    pub(crate) async fn abandon(&self, holder: ChunkId, transaction: TransactionId) -> Result<Decision, Refusal> {
+        for shard in self.office.shards() {
+            let abandon = move |shard: Shard| async move { shard.abandon(holder, transaction).await };
+            if let Some(decision) = shard.call(Lane::Write, abandon).await? {
+                return Ok(decision);
+            }
+        }
+        // No shard has the holder's chunk: it never had a row, so it has committed nothing.
+        Ok(Decision::Aborted)
+    }
+
+    /// Aborts a stage that a reader met and whose holder is gone.
+    pub(crate) async fn presume_aborted(
+        &self,
+        shard: &ShardHandle<Shard>,
+        chunk: ChunkRef,
+        transaction: TransactionId,
+    ) -> Result<(), Refusal> {
+        let id = chunk.chunk;
+        let is_old = move |shard: Shard| async move { Ok(shard.is_old_stage(id, transaction)) };
+        if shard.call(Lane::Write, is_old).await? {
+            return Err(Refusal::Unavailable(format!(
+                "transaction {transaction} of an older release is being settled"
+            )));
+        }
+        match resolve_at(shard, chunk, transaction, None).await {
+            // In the meantime the chunk was told of a commit.
+            Err(Refusal::Protocol(_)) => Ok(()),
+            resolved => resolved,
+        }
+    }
+
+    /// How a transaction ended, as far as any chunk of this node knows.
+    pub(crate) async fn recall_here(&self, transaction: TransactionId) -> Result<Option<Decision>, Refusal> {
+        let mut known = None;
+        for shard in self.office.shards() {
+            let recall = move |shard: Shard| async move { Ok(shard.recall(transaction)) };
+            known = known.or(shard.call(Lane::Write, recall).await?);
+        }
+        Ok(known)
+    }
+
+    /// How a transaction ended, as far as any node knows. Fails if a node does not answer.
+    async fn recall(&self, transaction: TransactionId) -> Result<Option<Decision>, Refusal> {
+        let mut known = self.recall_here(transaction).await?;
+        let view = self.cluster.catalog.current();
+        for node in view.data_nodes().filter(|node| node.id != self.node) {
+            let deadline = Instant::now() + RECALL_WAIT;
+            let answer = self.cluster.recall(node.id, transaction.into(), deadline).await;
+            known = known.or(match outcome_of(answer.map_err(|error| error.refusal)?)? {
+                Outcome::Committed { commit, .. } => Some(Decision::Committed(commit)),
+                Outcome::Aborted => Some(Decision::Aborted),
+                Outcome::Undecided | Outcome::Unknown => None,
+            });
+        }
+        Ok(known)
+    }
+}
