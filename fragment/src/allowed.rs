@@ -1,5 +1,5 @@
-//! The operators that a shard runs: those that work on one partition, stream by stream, without tokio and without
-//! spilling. Everything else is refused by name, at both ends.
+//! The operators that a shard may run. They work on one partition, as streams, without tokio and without spilling. Any
+//! other operator is refused by name, at the gateway and at the data node.
 
 use std::sync::Arc;
 
@@ -20,8 +20,8 @@ use crate::functions::{is_known_aggregate, is_known_scalar};
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
 
-/// Messages that an expression may nest within one another on its way to a shard. Whoever decodes them follows 100; each
-/// operator of a fragment takes two of the others.
+/// Most messages that an expression may nest on its way to a shard. A decoder follows 100 levels, and each operator of
+/// a fragment takes two of them.
 const NESTING_MAX: usize = 70;
 
 /// Whether a shard may run this plan: allowed operators over one [`ChunkScanExec`], with functions that it knows.
@@ -39,10 +39,10 @@ pub fn check_allowed(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
     }
 }
 
-/// Whether an operator right above a leaf, or above operators that were absorbed before, may be run by each partition
-/// of that leaf for itself, and what comes out is still what the operator's parent expects.
+/// Whether each partition of the leaf can run this operator by itself, with a result that the operator's parent can
+/// use. The operator stands right above the leaf, or above operators that were pushed down before.
 ///
-/// An operator that wants all of its input in one partition is pushable when its input has only one.
+/// An operator that needs its whole input in one partition can be pushed down only when its input has just one.
 #[must_use]
 pub fn is_pushable(node: &dyn ExecutionPlan) -> bool {
     !node.is::<ChunkScanExec>() && check_operator(node).is_ok() && check_functions(node).is_ok() && {
@@ -91,7 +91,7 @@ fn check_operator(node: &dyn ExecutionPlan) -> Result<()> {
     }
 }
 
-/// A function that the shard does not know, or knows otherwise, would be refused there or compute something else.
+/// Refuses functions that the shard does not know in the same form. It would fail there, or compute something else.
 fn check_functions(node: &dyn ExecutionPlan) -> Result<()> {
     if let Some(aggregate) = node.downcast_ref::<AggregateExec>() {
         let unknown = aggregate.aggr_expr().iter().find(|expr| !is_known_aggregate(expr.fun()));
@@ -121,7 +121,8 @@ fn check_nesting(root: &Arc<dyn PhysicalExpr>) -> Result<()> {
     Ok(())
 }
 
-/// What lies beside the others in one message: `a AND b` of `a AND b AND c`.
+/// The left side of a chain of one operator, such as `a AND b` in `a AND b AND c`. The whole chain travels in one
+/// message, so the left side adds no nesting.
 fn chained(expr: &Arc<dyn PhysicalExpr>) -> Option<&Arc<dyn PhysicalExpr>> {
     let binary = expr.downcast_ref::<BinaryExpr>()?;
     let left = binary.left().downcast_ref::<BinaryExpr>()?;

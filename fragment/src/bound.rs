@@ -1,5 +1,5 @@
-//! Bounds of a column's values, read out of a predicate. They prune and never decide: rows outside may still be
-//! returned, and the predicate stays in the plan.
+//! Bounds of a column's values, derived from a predicate. They only serve to skip data. Rows outside the bounds may
+//! still be returned, so the predicate stays in the plan.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -12,15 +12,16 @@ use datafusion::scalar::ScalarValue;
 
 use crate::want::is_exact;
 
-/// Longest list that row groups are held against; beyond that its ends do.
+/// Longest list of alternatives that row groups are checked against one by one. Of a longer list only the ends are
+/// used.
 const ALTERNATIVES_MAX: usize = 1000;
 
-/// A row can only matter when its value of `column` lies within these ends, both inclusive. NULL lies outside.
+/// Both ends are inclusive. A row whose value of `column` lies outside, or is NULL, cannot satisfy the predicate.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Bound {
     /// Position in the table's schema.
     pub column: usize,
-    /// Of the column's own type, as `max`.
+    /// Ends in the column's own type; `None` for an open end.
     pub min: Option<ScalarValue>,
     pub max: Option<ScalarValue>,
 }
@@ -44,14 +45,14 @@ impl Bound {
     }
 }
 
-/// The float one step on, where that is the shorter one to write: then the end was meant to leave it out.
+/// The float next to `end`, if it is shorter to write. The predicate was then `<` or `>`, and is shown that way.
 fn step_in_short(end: &ScalarValue, step: i8) -> Option<ScalarValue> {
     let next = float_neighbour(end, step)?;
     (next.to_string().len() < end.to_string().len()).then_some(next)
 }
 
-/// Bounds that every row must keep for `predicate` to be true. `positions` maps the columns of the predicate's input
-/// to positions in the table's schema.
+/// Bounds that every row with a true `predicate` satisfies. `positions` maps the columns of the predicate's input to
+/// positions in the table's schema.
 #[must_use]
 pub fn bounds_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[usize]) -> Vec<Bound> {
     let bounds = ranges(predicate).into_iter().filter_map(|(column, range)| {
@@ -61,8 +62,8 @@ pub fn bounds_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[usize]) -> Vec<
     bounds.collect()
 }
 
-/// Lists of bounds of which each row that matters keeps at least one, where `predicate` says so of a column: `IN (...)`,
-/// or `OR`. `positions` as in [`exact_bound_of`].
+/// For each column that `IN (...)` or `OR` restricts: a list of bounds, of which each matching row satisfies at least
+/// one. `positions` as in [`exact_bound_of`].
 pub(crate) fn any_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Option<usize>]) -> Vec<Vec<Bound>> {
     let mut alternatives = Vec::new();
     if !alternatives_of(predicate, &mut alternatives) || alternatives.len() < 2 {
@@ -76,11 +77,11 @@ pub(crate) fn any_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Option<usiz
         };
         alternatives.iter().map(bound).collect::<Option<Vec<_>>>()
     };
-    // A column that the first one leaves open is left open by all together.
+    // A column that the first alternative does not restrict is not restricted by the predicate as a whole.
     alternatives[0].keys().filter_map(list).collect()
 }
 
-/// The ranges of each alternative; false when there are too many to be worth a look.
+/// Collects the ranges of each alternative. Returns false when there are too many to be worth checking.
 fn alternatives_of(predicate: &Arc<dyn PhysicalExpr>, found: &mut Vec<Ranges>) -> bool {
     if let Some(binary) = predicate.downcast_ref::<BinaryExpr>().filter(|binary| *binary.op() == Operator::Or) {
         return alternatives_of(binary.left(), found) && alternatives_of(binary.right(), found);
@@ -96,7 +97,7 @@ fn alternatives_of(predicate: &Arc<dyn PhysicalExpr>, found: &mut Vec<Ranges>) -
     found.len() <= ALTERNATIVES_MAX
 }
 
-/// Narrows `bounds` by `more`, one entry per column.
+/// The intersection of `bounds` and `more`, with one entry per column.
 #[must_use]
 pub(crate) fn intersect(bounds: &[Bound], more: Vec<Bound>) -> Vec<Bound> {
     let mut all = Ranges::new();
@@ -107,8 +108,8 @@ pub(crate) fn intersect(bounds: &[Bound], more: Vec<Bound>) -> Vec<Bound> {
     all.into_iter().map(|(column, range)| Bound { column, min: range.min, max: range.max }).collect()
 }
 
-/// The bound that is all that `predicate` says: a row keeps the one exactly when it keeps the other. `positions` as in
-/// [`bounds_of`], `None` for columns that are computed.
+/// The bound that is equivalent to `predicate`, if there is one: a row satisfies both or neither. `positions` as in
+/// [`bounds_of`], with `None` for computed columns.
 pub(crate) fn exact_bound_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Option<usize>]) -> Option<Bound> {
     let (column, operator, value) = match predicate.downcast_ref::<BinaryExpr>() {
         Some(binary) => match (column_of(binary.left()), literal(binary.right())) {
@@ -136,7 +137,7 @@ pub(crate) fn exact_bound_of(predicate: &Arc<dyn PhysicalExpr>, positions: &[Opt
     Some(Bound { column, min, max })
 }
 
-/// The value one step on, of types that have one; ends of bounds are inclusive.
+/// The next greater or smaller value, for types that have one. It turns exclusive ends into inclusive ones.
 #[must_use]
 pub fn neighbour(value: &ScalarValue, step: i8) -> Option<ScalarValue> {
     Some(match value {
@@ -151,7 +152,7 @@ pub fn neighbour(value: &ScalarValue, step: i8) -> Option<ScalarValue> {
     })
 }
 
-/// The float one step on. NaN has none, and SQL sorts it above infinity, which so has none above it.
+/// The next greater or smaller float. NaN has none. SQL sorts NaN above infinity, so infinity has no next value either.
 fn float_neighbour(value: &ScalarValue, step: i8) -> Option<ScalarValue> {
     Some(match (value, step > 0) {
         (ScalarValue::Float64(Some(value)), up) if value.is_finite() => {
@@ -164,7 +165,8 @@ fn float_neighbour(value: &ScalarValue, step: i8) -> Option<ScalarValue> {
     })
 }
 
-/// The end that leaves the value out, where there is one: rows at it need not be read.
+/// The end that just excludes `value`, so that rows with it need not be read. For types without a next value, the end
+/// includes it.
 fn beyond(value: ScalarValue, step: i8) -> ScalarValue {
     let next = neighbour(&value, step).or_else(|| float_neighbour(&value, step));
     next.unwrap_or_else(|| if step > 0 { low_end(value) } else { high_end(value) })
@@ -196,7 +198,7 @@ fn both(mut left: Ranges, right: Ranges) -> Ranges {
     left
 }
 
-/// Only a column that both sides bound stays bounded.
+/// The hull of both sides of an `OR`. A column stays bounded only if both sides bound it.
 fn either(left: Ranges, right: &Ranges) -> Ranges {
     let hull = |(column, range): (usize, Range)| {
         let other = right.get(&column)?;
@@ -259,7 +261,7 @@ fn in_list(expr: &InListExpr) -> Option<Ranges> {
     Some(Ranges::from([(column, Range { min: Some(low_end(min)), max: Some(high_end(max)) })]))
 }
 
-/// The column and the values of a list of constants, of which NULL is none: nothing equals it.
+/// The column and the constants of an `IN` list. NULL is left out, since nothing equals it.
 fn values_of(expr: &InListExpr) -> Option<(usize, Vec<ScalarValue>)> {
     let column = column_of(expr.expr()).filter(|_| !expr.negated())?;
     let value = |item: &Arc<dyn PhysicalExpr>| item.downcast_ref::<Literal>().map(|literal| literal.value().clone());
@@ -283,7 +285,8 @@ fn high_end(value: ScalarValue) -> ScalarValue {
     with_zero(value, 0.0)
 }
 
-/// Zero has two signs that SQL holds equal; an end at zero takes the one that lets both in.
+/// Replaces an end of zero by the zero of the given sign. SQL treats 0.0 and -0.0 as equal, so the end must include
+/// both.
 fn with_zero(value: ScalarValue, zero: f32) -> ScalarValue {
     match value {
         ScalarValue::Float64(Some(0.0)) => ScalarValue::Float64(Some(f64::from(zero))),

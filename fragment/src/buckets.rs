@@ -1,5 +1,6 @@
-//! Aggregates over buckets of time and series, added up by the leaf where rows lie sorted: below this operator a partial
-//! aggregate runs over the rows that the leaf could not add up, and behind its states come those of the leaf's groups.
+//! Aggregates over series and buckets of time. Where rows lie sorted, the leaf aggregates them by itself. Below this
+//! operator, a partial aggregate handles the rows that the leaf could not aggregate. After the states of that
+//! aggregate, the operator returns the states of the leaf's groups.
 
 use std::fmt;
 use std::sync::Arc;
@@ -38,12 +39,12 @@ const US_PER_DAY: i64 = 86_400_000_000;
 /// One column of the partial aggregate's output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum StateColumn {
-    /// By position in the key.
+    /// A column of the key, by its position there.
     Key(usize),
     Bucket,
-    /// By position in the measures.
+    /// A measure, by its position in the list.
     Measure(usize),
-    /// The same, of how many values an average has; NULL for none, by which the final aggregate knows that it is NULL.
+    /// The number of values in an average. NULL instead of 0, since the final aggregate then returns NULL.
     AverageCount(usize),
 }
 
@@ -56,7 +57,7 @@ pub struct KeyPredicate {
 }
 
 impl KeyPredicate {
-    /// Which rows of the columns it holds for.
+    /// The rows of these columns for which the predicate is true.
     pub fn test(&self, columns: &[ArrayRef]) -> Result<BooleanBuffer> {
         let rows = columns.first().map_or(1, |column| column.len());
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
@@ -72,17 +73,17 @@ impl KeyPredicate {
     }
 }
 
-/// What an aggregate asks of the leaf.
+/// The groups and measures that an aggregate needs from its leaf.
 struct Question<'a> {
     buckets: Buckets,
     columns: Vec<StateColumn>,
     bounds: Vec<Bound>,
-    /// Predicates that are no bounds.
+    /// Predicates that cannot be expressed as bounds.
     others: Vec<Predicate<'a>>,
 }
 
-/// The aggregate over a leaf that adds up its groups itself, when its groups are made of series and buckets of time.
-/// `is_series`: whether segments are sorted by a column before time.
+/// The aggregate over a leaf that aggregates by itself, if its groups consist of series and buckets of time.
+/// `is_series`: whether all segments are sorted by a column before they are sorted by time.
 pub(crate) fn over_buckets(
     partial: &Arc<dyn ExecutionPlan>,
     time: usize,
@@ -100,7 +101,7 @@ pub(crate) fn over_buckets(
     Ok(Some(Arc::new(BucketAggregateExec::try_new(with_leaf(partial, leaf)?)?)))
 }
 
-/// `time`: the only column whose buckets count; `None`: whichever it is.
+/// Translates an aggregate. `time`: the column whose buckets are accepted; with `None`, the first one that is found.
 fn question_of<'a>(node: &AggregateExec, trace: &Trace<'a>, time: Option<usize>) -> Option<Question<'a>> {
     let group = node.group_expr();
     let is_plain = *node.mode() == AggregateMode::Partial
@@ -183,7 +184,7 @@ impl Question<'_> {
     }
 }
 
-/// The columns of a function's state.
+/// The measures that make up the state of an aggregate function.
 fn measures_of(function: &AggregateFunctionExpr, trace: &Trace<'_>, time: &mut usize) -> Option<Vec<Measure>> {
     if function.is_distinct() || function.ignore_nulls() || !function.order_bys().is_empty() {
         return None;
@@ -228,7 +229,7 @@ fn measures_of(function: &AggregateFunctionExpr, trace: &Trace<'_>, time: &mut u
     (states.len() == measures.len()).then_some(measures)
 }
 
-/// Whether one type becomes the other before it is added up, and the sum is the same as that of the values as they are.
+/// Whether the cast before a sum changes no value. Then the leaf can add up the values without the cast.
 fn is_wider(from: &DataType, to: &DataType) -> bool {
     use DataType::{Decimal128, Float32, Float64, Int16, Int32, Int64};
     match (from, to) {
@@ -262,7 +263,7 @@ enum GroupSource {
     Bucket { time: usize, grid: Grid },
 }
 
-/// Where a group's value comes from, down to the leaf.
+/// The source of a grouping expression in the leaf.
 fn source_of_group(expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPlan>) -> Option<GroupSource> {
     if let Some(function) = expr.downcast_ref::<ScalarFunctionExpr>() {
         let [width, time, others @ ..] = function.args() else { return None };
@@ -289,7 +290,7 @@ fn source_of_group(expr: &Arc<dyn PhysicalExpr>, input: &Arc<dyn ExecutionPlan>)
     source_of_group(&column, filter.input())
 }
 
-/// `time_bucket` with a width that is always the same length, with an origin or an offset, or by the clocks of UTC.
+/// The buckets of `time_bucket`, if all have the same length. An origin, an offset and the zone UTC are supported.
 fn grid_of(function: &str, width: &ScalarValue, others: &[ScalarValue]) -> Option<Grid> {
     if function != "time_bucket" {
         return None;
@@ -317,13 +318,13 @@ fn integer(value: &ScalarValue) -> Option<i64> {
     }
 }
 
-/// `None` where its length depends on the calendar.
+/// The interval in microseconds; `None` if its length depends on the calendar.
 fn fixed_us(interval: IntervalMonthDayNano) -> Option<i64> {
     let IntervalMonthDayNano { months: 0, days, nanoseconds } = interval else { return None };
     i64::from(days).checked_mul(US_PER_DAY)?.checked_add(nanoseconds / 1000)
 }
 
-/// Where buckets begin that have such arguments behind the time.
+/// The origin of the buckets, from the arguments of `time_bucket` after the time.
 fn origin_of(others: &[ScalarValue]) -> Option<i64> {
     let others = match others {
         [ScalarValue::Utf8(Some(zone)), others @ ..] if zone.eq_ignore_ascii_case("utc") => others,
@@ -334,13 +335,13 @@ fn origin_of(others: &[ScalarValue]) -> Option<i64> {
         [ScalarValue::TimestampMicrosecond(Some(origin), _)] => {
             (*origin != i64::MIN && *origin != i64::MAX).then_some(*origin)
         }
-        // Buckets of times that the offset was taken from, put back behind them.
+        // An offset is subtracted from the time and added to the bucket's start. That is the same as a shifted origin.
         [ScalarValue::IntervalMonthDayNano(Some(offset))] => BUCKET_ORIGIN_US.checked_add(fixed_us(*offset)?),
         _ => None,
     }
 }
 
-/// Types whose buckets are found by adding and dividing their numbers.
+/// Whether the buckets of a type can be found by integer arithmetic.
 fn has_grid(data_type: &DataType) -> bool {
     use DataType::{Int16, Int32, Int64, Timestamp};
     matches!(data_type, Int16 | Int32 | Int64 | Timestamp(TimeUnit::Microsecond, _))
@@ -354,7 +355,7 @@ pub struct BucketAggregateExec {
 }
 
 impl BucketAggregateExec {
-    /// `input`: a partial aggregate over a leaf that wants just its groups and measures.
+    /// `input`: a partial aggregate over a leaf that wants exactly its groups and measures.
     pub fn try_new(input: Arc<dyn ExecutionPlan>) -> Result<Self> {
         let Some(node) = input.downcast_ref::<AggregateExec>() else {
             return plan_err!("buckets are aggregated, not {}", input.name());
@@ -381,7 +382,7 @@ impl BucketAggregateExec {
         self.columns.get(column) == Some(&StateColumn::Bucket)
     }
 
-    /// The same when only the groups at one end of time are wanted.
+    /// The same aggregate, for only those groups that lie at one end of time.
     pub fn with_top(&self, top: Top) -> Result<Self> {
         let Some(leaf) = leaf_of(&self.input) else { return internal_err!("buckets without a leaf") };
         let Want::Buckets(buckets) = leaf.want() else { return internal_err!("a leaf that wants no buckets") };
@@ -390,8 +391,8 @@ impl BucketAggregateExec {
     }
 }
 
-/// The predicates of a fragment that are no bounds of its leaf, when that wants buckets and they read columns only that may
-/// be constant within a series. The outer `None`: something else decides about rows, too.
+/// The predicates of a fragment that are not bounds of its leaf. They are given if the leaf wants buckets and they read
+/// only columns that may be constant within a series. The outer `None`: rows are also selected by something else.
 #[must_use]
 pub fn key_predicate(fragment: &Arc<dyn ExecutionPlan>) -> Option<Option<KeyPredicate>> {
     let mut node = fragment;
@@ -405,7 +406,7 @@ pub fn key_predicate(fragment: &Arc<dyn ExecutionPlan>) -> Option<Option<KeyPred
     let trace = trace(aggregate.input())?;
     let Want::Buckets(buckets) = trace.leaf.want() else { return None };
     let question = question_of(aggregate, &trace, Some(buckets.time))?;
-    // The bounds of the leaf are those of the predicate, or nothing could be left to them.
+    // The leaf must have exactly the bounds of the predicate. Otherwise the leaf may not rely on its bounds alone.
     let known = trace.leaf.with_bounds(question.bounds).ok()?;
     if known.bounds() != trace.leaf.bounds() {
         return None;
@@ -416,8 +417,8 @@ pub fn key_predicate(fragment: &Arc<dyn ExecutionPlan>) -> Option<Option<KeyPred
     predicate_on_columns(&question.others, trace.leaf.table_schema()).map(Some)
 }
 
-/// The predicates by which a fragment takes rows of its leaf and that are no bounds of it, each over the columns that it
-/// reads. Whoever knows that all rows of a kind fail one need not read them.
+/// The predicates that select rows of a fragment's leaf and are not bounds, each over the columns that it reads. If all
+/// rows of a series fail one of them, the series need not be read.
 #[must_use]
 pub fn row_predicates(fragment: &Arc<dyn ExecutionPlan>) -> Vec<KeyPredicate> {
     let Some(trace) = trace_of_rows(fragment) else { return Vec::new() };
@@ -429,14 +430,14 @@ pub fn row_predicates(fragment: &Arc<dyn ExecutionPlan>) -> Vec<KeyPredicate> {
     trace.predicates.iter().filter(is_open).filter_map(moved).collect()
 }
 
-/// Lists of bounds, of each of which a row must keep one to be taken.
+/// Lists of bounds. A selected row satisfies at least one bound of each list.
 #[must_use]
 pub fn any_of(fragment: &Arc<dyn ExecutionPlan>) -> Vec<Vec<Bound>> {
     let Some(trace) = trace_of_rows(fragment) else { return Vec::new() };
     trace.predicates.iter().flat_map(|(predicate, sources)| bound::any_of(predicate, sources)).collect()
 }
 
-/// From the topmost operator by which rows are taken or left, and that computes with nothing but rows.
+/// The trace of the topmost operator that has one: from there down to the leaf, rows are only selected.
 fn trace_of_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<Trace<'_>> {
     let mut node = fragment;
     loop {
@@ -448,7 +449,7 @@ fn trace_of_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<Trace<'_>> {
     }
 }
 
-/// The conjunction over just the columns that it reads.
+/// The conjunction of the predicates, over only the columns that it reads.
 fn predicate_on_columns(predicates: &[Predicate<'_>], table: &SchemaRef) -> Option<KeyPredicate> {
     let mut columns: Vec<usize> = Vec::new();
     let mut moved = Vec::with_capacity(predicates.len());
@@ -472,7 +473,7 @@ fn predicate_on_columns(predicates: &[Predicate<'_>], table: &SchemaRef) -> Opti
     Some(KeyPredicate { columns, schema, expr: conjunction(moved) })
 }
 
-/// The leaf's groups as states.
+/// The leaf's groups in the form of the partial aggregate's output.
 fn states(source: &dyn ChunkSource, columns: &[StateColumn], schema: &SchemaRef) -> Result<Option<RecordBatch>> {
     let Some(states) = source.groups()? else { return Ok(None) };
     let rows = states.buckets.len();
@@ -501,11 +502,11 @@ fn states(source: &dyn ChunkSource, columns: &[StateColumn], schema: &SchemaRef)
     Ok(Some(RecordBatch::try_new_with_options(Arc::clone(schema), arrays, &options)?))
 }
 
-/// What does not fit is an error, not NULL.
+/// A value that does not fit the target type is an error, not NULL.
 const STRICT: CastOptions<'_> = CastOptions { safe: false, format_options: FormatOptions::new() };
 
-/// Sums as an average of numerics holds them, with so many digits more behind the point: they may have more digits than its
-/// type says.
+/// Sums in the form in which an average of numerics keeps them, with `more` further digits behind the point. They may
+/// have more digits than their type declares.
 fn scaled(sums: &ArrayRef, more: i8, data_type: &DataType) -> Result<ArrayRef> {
     let factor = 10_i128.checked_pow(more.unsigned_abs().into());
     let scaled = |sum: i128| match factor.and_then(|factor| sum.checked_mul(factor)) {
@@ -516,7 +517,7 @@ fn scaled(sums: &ArrayRef, more: i8, data_type: &DataType) -> Result<ArrayRef> {
     Ok(Arc::new(sums.with_data_type(data_type.clone())))
 }
 
-/// Sums of numerics as sums and averages hold them.
+/// Converts sums of numerics to the states of sums and averages. `held`: the scale of the sums.
 fn narrowed(sums: &ArrayRef, held: i8, wanted: &DataType) -> Result<ArrayRef> {
     let overflow = || DataFusionError::Execution("numeric field overflow".to_owned());
     let (DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale)) = wanted else {
@@ -588,7 +589,7 @@ impl ExecutionPlan for BucketAggregateExec {
         let source = source_of(&context)?;
         let (schema, columns) = (self.schema(), self.columns.clone());
         let rest = self.input.execute(partition, context)?;
-        // Only when the aggregate has ended has the leaf read everything.
+        // The leaf has read everything only when the aggregate has ended.
         let last = {
             let schema = Arc::clone(&schema);
             stream::once(async move { states(source.as_ref(), &columns, &schema) })

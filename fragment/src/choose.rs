@@ -1,7 +1,9 @@
-//! Which leaf serves an aggregate or first rows: one that answers from metadata, one that reads the ends of series, one
-//! that skips from series to series, one that adds up groups of series and buckets of time, one that reads rows sorted by
-//! the groups, or the plain one. Chosen by the plan alone, so that EXPLAIN shows it; where the data does not fit (fresh rows, segments sorted otherwise), the leaf
-//! reads on as the plain one does.
+//! Chooses the leaf for an aggregate or for first rows. A leaf can answer from metadata, read the ends of series, skip
+//! from series to series, aggregate groups of series and time, or read rows sorted by the groups. Otherwise the plain
+//! leaf is used.
+//!
+//! Only the plan decides, so that EXPLAIN shows the choice. Where the data does not fit (new rows, segments with
+//! another sort order), the chosen leaf reads rows as the plain one does.
 
 use std::sync::Arc;
 
@@ -20,28 +22,28 @@ use crate::sorted::over_sorted;
 use crate::trace::{Trace, columns_of, source_of, trace, with_leaf};
 use crate::want::{Series, Want};
 
-/// How a table's segments are sorted, as far as the gateway knows: positions in the table's schema.
+/// The sort order of a table's segments, as far as the gateway knows it. Columns are positions in the table's schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SeriesOrder {
     pub segment_by: Vec<usize>,
-    /// The same of rows that are not compressed yet.
+    /// The same for rows that are not compressed yet.
     pub flushed_by: Vec<usize>,
     pub time: Option<usize>,
 }
 
 impl SeriesOrder {
-    /// Whether all segments are sorted by the column before they are by time.
+    /// Whether all segments are sorted by this column before they are sorted by time.
     pub(crate) fn tells_series(&self, column: usize) -> bool {
         self.segment_by.contains(&column) && self.flushed_by.contains(&column)
     }
 
-    /// Columns that some segments are sorted by before they are by time.
+    /// Columns by which some segments are sorted before they are sorted by time.
     pub(crate) fn all_series(&self) -> Vec<usize> {
         [self.segment_by.as_slice(), self.flushed_by.as_slice()].concat()
     }
 }
 
-/// The operator over a better leaf, when there is one. `plan` is at the top of a fragment.
+/// The operator over a better leaf, if there is one. `plan` is the top of a fragment.
 pub fn choose_leaf(plan: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if let Some(node) = plan.downcast_ref::<FirstRowsExec>() {
         let Some(trace) = trace_of_rows(node.input()) else { return Ok(None) };
@@ -75,7 +77,7 @@ pub fn choose_leaf(plan: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result
     over_sorted(node, order)
 }
 
-/// Down to a leaf that nobody has chosen yet.
+/// The trace to a leaf for which no special way of reading was chosen yet.
 fn trace_of_rows(input: &Arc<dyn ExecutionPlan>) -> Option<Trace<'_>> {
     trace(input).filter(|trace| *trace.leaf.want() == Want::Rows)
 }
@@ -89,7 +91,7 @@ fn over_series(
     with_leaf(plan, leaf)
 }
 
-/// The questions of all aggregates, and the predicate as bounds.
+/// The facts that all aggregates need, and the predicate as bounds.
 fn facts_of(node: &AggregateExec, trace: &Trace<'_>) -> Option<(Vec<crate::want::Fact>, Vec<Bound>)> {
     let exact = |(predicate, columns): &(&Arc<dyn PhysicalExpr>, Vec<Option<usize>>)| {
         exact_bound_of(predicate, columns).filter(|bound| trace.leaf.fits(bound))
@@ -100,7 +102,7 @@ fn facts_of(node: &AggregateExec, trace: &Trace<'_>) -> Option<(Vec<crate::want:
     (!facts.is_empty()).then_some((facts, bounds))
 }
 
-/// What a function needs to see of each series, beside the key.
+/// The row of each series that a function needs, in addition to the key.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Needs {
     AnyRow,
@@ -108,7 +110,7 @@ enum Needs {
     Last,
 }
 
-/// The rows that decide about the groups, when groups are made of whole series.
+/// The rows that determine the groups, if groups consist of whole series.
 fn series_of(node: &AggregateExec, trace: &Trace<'_>, order: &SeriesOrder) -> Option<(Series, Vec<Bound>)> {
     let time = time_of(trace, order)?;
     let keys: Vec<_> = node.group_expr().expr().iter().map(|(expr, _)| expr).collect();
@@ -130,7 +132,7 @@ fn time_of(trace: &Trace<'_>, order: &SeriesOrder) -> Option<usize> {
     order.time.filter(|time| !trace.leaf.table_schema().field(*time).is_nullable())
 }
 
-/// The table's columns that tell groups apart.
+/// The table's columns that determine the group of a row.
 fn group_of<'a>(keys: impl IntoIterator<Item = &'a Arc<dyn PhysicalExpr>>, trace: &Trace<'_>) -> Option<Vec<usize>> {
     let columns: Vec<_> = keys.into_iter().map(|expr| columns_of(expr, &trace.columns)).collect::<Option<_>>()?;
     Some(columns.concat())
@@ -156,19 +158,19 @@ fn series_for(
     for (predicate, columns) in &trace.predicates {
         match exact_bound_of(predicate, columns).filter(|bound| trace.leaf.fits(bound)) {
             Some(bound) => bounds.push(bound),
-            // It takes or leaves whole series.
+            // The predicate selects whole series if its columns are part of the key.
             None => key.extend(columns_of(predicate, columns)?),
         }
     }
     key.sort_unstable();
     key.dedup();
     let is_sorted = key.iter().all(|column| order.segment_by.contains(column));
-    // Without series to skip to, any row would be the first one, and nobody asks for that.
+    // Without a key there are no series to skip to. Then only a first or last row is worth a search.
     let is_worth_it = !key.is_empty() || first || last;
     (is_sorted && is_worth_it).then_some((Series { key, time, first, last }, bounds))
 }
 
-/// What a function needs; with [`Needs::AnyRow`], the columns that must be constant within a series.
+/// The row that a function needs. For [`Needs::AnyRow`], also the columns that must be constant within a series.
 fn needs_of(
     function: &AggregateFunctionExpr,
     trace: &Trace<'_>,
@@ -199,7 +201,7 @@ fn needs_of(
     }
 }
 
-/// What the first row in an order needs, or the last one.
+/// The row that determines the first row in an order, or the last one.
 fn needs_of_first(
     order: &[PhysicalSortExpr],
     is_last: bool,
@@ -208,12 +210,12 @@ fn needs_of_first(
     time: usize,
 ) -> Option<Needs> {
     let source = |sort: &PhysicalSortExpr| source_of(&sort.expr, &trace.columns);
-    // What a group has only one value of sorts nothing within it.
+    // Columns of the group have one value within it, so they do not affect the order.
     let mut deciding = order.iter().filter(|sort| source(sort).is_none_or(|column| !group.contains(&column)));
     let Some(sort) = deciding.next() else { return Some(Needs::AnyRow) };
     if source(sort) != Some(time) {
         return None;
     }
-    // All rows of the end's time are read, so that what comes behind in the order still decides among them.
+    // All rows with the series' first or last time are read. So further sort columns can still decide among them.
     Some(if sort.options.descending == is_last { Needs::First } else { Needs::Last })
 }

@@ -1,4 +1,4 @@
-//! Fragments as bytes: datafusion-proto's messages, in which our leaf is an extension node.
+//! Fragments as bytes: the messages of datafusion-proto, with our leaf as an extension node.
 
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -38,28 +38,28 @@ use crate::metadata::MetadataAggregateExec;
 use crate::schemas::{decode_schema, encode_schema};
 use crate::want::{Buckets, Fact, Grid, Measure, Series, SortColumn, Top, Want};
 
-/// Plans shorter than this cannot nest deeper than a decoder follows: 100 levels of at least two length-prefixed
-/// messages of 2 bytes each, a column and an operator's name.
+/// Length up to which a plan cannot be nested deeper than a decoder follows. That is 100 levels, and each has at least
+/// two length-prefixed messages of 2 bytes, a column and an operator's name.
 const SHALLOW_BYTES: usize = 1024;
 
-/// Encodes a fragment. Refuses what [`check_allowed`] refuses, and what nests too deeply to be decoded.
+/// Encodes a fragment. Refuses a plan that [`check_allowed`] refuses, or that is nested too deeply for a decoder.
 pub fn encode(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<u8>> {
     check_allowed(plan)?;
     let codec = Codec::default();
     let node = DefaultPhysicalProtoConverter {}.execution_plan_to_proto(plan, &codec)?;
     let bytes = node.encode_to_vec();
-    // The leaf is one field of bytes to this decoder, however long the schema in it.
+    // To this decoder the leaf is one field of bytes. So the length of the schema in it does not matter here.
     if bytes.len() - codec.leaf_bytes.into_inner() > SHALLOW_BYTES {
         PhysicalPlanNode::decode(bytes.as_slice()).map_err(|error| unreadable(&error))?;
     }
     Ok(bytes)
 }
 
-/// Decodes a fragment, for one execution: a plan with a dynamic filter must not run twice.
+/// Decodes a fragment for one execution: a plan with a dynamic filter must not run twice.
 ///
-/// Bytes from outside: whatever they hold, the answer is a plan that [`check_allowed`] allows, or an error.
+/// The bytes come from outside. Whatever they hold, the result is an error or a plan that [`check_allowed`] allows.
 pub fn decode(bytes: &[u8]) -> Result<Arc<dyn ExecutionPlan>> {
-    // The library asserts where a plan of its own making could not fail; ours may come from anywhere.
+    // datafusion-proto panics on plans that it could not have encoded itself. These bytes may be anything.
     catch_unwind(AssertUnwindSafe(|| decode_checked(bytes)))
         .unwrap_or_else(|panic| plan_err!("the fragment cannot be decoded: {}", panic_message(panic.as_ref())))
 }
@@ -83,7 +83,8 @@ fn panic_message(panic: &(dyn Any + Send)) -> &str {
     text.or_else(|| panic.downcast_ref::<&str>().copied()).unwrap_or("it panicked")
 }
 
-/// Decodes nodes of allowed kinds only. Checked before a node is built, since building a foreign one may open files.
+/// Decodes only nodes of allowed kinds. The kind is checked before a node is built, since building another one may open
+/// files.
 struct Guard;
 
 impl PhysicalProtoConverterExtension for Guard {
@@ -122,14 +123,14 @@ impl PhysicalProtoConverterExtension for Guard {
     }
 }
 
-/// Arithmetic that fails on overflow, as SQL's does. The message has no place for that flag, so that a plan which had it
-/// would silently wrap around on the shard.
+/// Makes arithmetic fail on overflow, as in SQL. The message has no field for that flag. Without this, the shard would
+/// silently wrap around.
 fn checked(expr: &Arc<dyn PhysicalExpr>) -> Option<Arc<dyn PhysicalExpr>> {
     let binary = expr.downcast_ref::<BinaryExpr>()?;
     if !matches!(binary.op(), Operator::Plus | Operator::Minus | Operator::Multiply) {
         return None;
     }
-    // A chain of one operator was built below our sight, as one message.
+    // A chain of one operator is one message. The library builds its inner expressions without calling us for each.
     let side = |side: &Arc<dyn PhysicalExpr>| checked(side).unwrap_or_else(|| Arc::clone(side));
     let binary = BinaryExpr::new(side(binary.left()), *binary.op(), side(binary.right()));
     Some(Arc::new(binary.with_fail_on_overflow(true)))
@@ -149,14 +150,14 @@ fn check_kind(node: &PhysicalPlanNode) -> Result<()> {
     }
 }
 
-/// The leaf, as it travels.
+/// The leaf as a message.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Leaf {
     #[prost(uint32, tag = "1")]
     table: u32,
     #[prost(uint32, tag = "2")]
     schema_version: u32,
-    /// Of the table: a `protobuf::Schema`.
+    /// The table's schema, a `protobuf::Schema`.
     #[prost(bytes = "bytes", tag = "3")]
     schema: Bytes,
     #[prost(uint32, repeated, tag = "4")]
@@ -165,12 +166,12 @@ struct Leaf {
     bounds: Vec<LeafBound>,
     #[prost(message, optional, tag = "6")]
     series: Option<LeafSeries>,
-    /// Not empty when facts are wanted.
+    /// The wanted facts; empty for other leaves.
     #[prost(message, repeated, tag = "7")]
     facts: Vec<LeafFact>,
     #[prost(message, optional, tag = "8")]
     buckets: Option<LeafBuckets>,
-    /// Not empty when rows are wanted in an order.
+    /// The wanted order of rows; empty for other leaves.
     #[prost(message, repeated, tag = "9")]
     order: Vec<LeafSort>,
 }
@@ -191,14 +192,14 @@ struct LeafBuckets {
     key: Vec<u32>,
     #[prost(uint32, tag = "2")]
     time: u32,
-    /// Zero: one bucket.
+    /// Width of the buckets; zero for a single bucket.
     #[prost(int64, tag = "3")]
     width: i64,
     #[prost(int64, tag = "4")]
     origin: i64,
     #[prost(message, repeated, tag = "5")]
     measures: Vec<LeafFact>,
-    /// Zero: all.
+    /// Number of buckets wanted; zero for all.
     #[prost(uint64, tag = "6")]
     top: u64,
     #[prost(bool, tag = "7")]
@@ -219,7 +220,7 @@ struct LeafSeries {
 
 #[derive(Clone, Copy, PartialEq, prost::Message)]
 struct LeafFact {
-    /// 1 rows, 2 count, 3 min, 4 max; of buckets also 5 sum, 6 first, 7 its time, 8 last, 9 its time.
+    /// 1 rows, 2 count, 3 min, 4 max. For buckets also 5 sum, 6 first, 7 time of the first, 8 last, 9 time of the last.
     #[prost(uint32, tag = "1")]
     kind: u32,
     #[prost(uint32, tag = "2")]
@@ -442,10 +443,10 @@ fn narrow(position: usize) -> Result<u32> {
     u32::try_from(position).map_err(|_| DataFusionError::Plan(format!("column {position}")))
 }
 
-/// What the aggregate of buckets says of itself; that of metadata says nothing.
+/// The encoding of the aggregate of buckets. That of the aggregate of metadata is empty.
 const BUCKETS: &[u8] = b"b";
 
-/// First rows, behind a byte that says so.
+/// The encoding of first rows, after one byte for the kind of operator.
 #[derive(Clone, PartialEq, prost::Message)]
 struct First {
     #[prost(bool, tag = "1")]
@@ -502,7 +503,7 @@ impl First {
         };
         bytes.push(FIRST);
         let encoded = first.encode_to_vec();
-        // What the decoder of the plan sees is one field of bytes.
+        // To the plan's decoder this is one field of bytes, so its nesting must be checked here.
         if encoded.len() > SHALLOW_BYTES {
             Self::decode(encoded.as_slice()).map_err(|error| unreadable(&error))?;
         }
@@ -527,11 +528,11 @@ impl First {
     }
 }
 
-/// Our own operators as extension nodes: the leaf, and with one input, the aggregates of metadata and of buckets, and first
-/// rows. Functions travel by name and are found in the decoding context.
+/// Our own operators as extension nodes: the leaf, the aggregates of metadata and of buckets, and first rows. All but
+/// the leaf have one input. Functions travel by name and are looked up in the decoding context.
 #[derive(Debug, Default)]
 struct Codec {
-    /// Of the leaf that was encoded.
+    /// Length of the encoded leaf.
     leaf_bytes: AtomicUsize,
 }
 

@@ -1,5 +1,5 @@
-//! One row per key, the first one in an order. Rows come out as they went in, so that a shard's part and the whole are the
-//! same operator: what is first of all is first among the first ones of every part.
+//! Returns one row per key, the first one in an order. Rows leave as they came in, so that the same operator serves a
+//! shard's part and the whole: the first row of all is among the first rows of the parts.
 
 mod kept;
 mod sorting;
@@ -27,20 +27,20 @@ use futures::{StreamExt, stream};
 use self::kept::{Kept, Leaving};
 use self::sorting::{firsts_by_sorting, nothing};
 
-/// Rows that a part holds before it lets them go and starts anew. 128 Ki x 100 bytes = 12.5 MiB.
+/// Rows that a part keeps before it emits them and starts again. 128 Ki x 100 bytes = 12.5 MiB.
 const PART_ROWS_MAX: usize = 128 << 10;
-/// Part of all memory that the whole holds before it goes on sorting, which needs memory, too.
+/// The operator for all rows switches to sorting when it uses 1 / this part of the memory. The sort needs memory, too.
 const WHOLE_SHARE: usize = 4;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirstRowsMode {
-    /// Of one part of the rows; a key may come out more than once.
+    /// Handles one part of the rows. A key may be returned more than once.
     Part,
-    /// Of all rows, in as many partitions as keys are spread over.
+    /// Handles all rows. There is one partition for each partition of the keys.
     Whole,
 }
 
-/// A key by position, and how its values are sorted.
+/// The sort order of a key, given by its position.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeySort {
     pub key: usize,
@@ -52,23 +52,23 @@ pub struct FirstRowsExec {
     input: Arc<dyn ExecutionPlan>,
     mode: FirstRowsMode,
     keys: Vec<Arc<dyn PhysicalExpr>>,
-    /// Within a key. Of rows that are equal in it any one is the first.
+    /// The order within a key. Of several equal rows, any one may be the first.
     order: Vec<PhysicalSortExpr>,
-    /// How rows come out; empty: in any order.
+    /// The order of the output by keys; empty for any order.
     sorted_by: Vec<KeySort>,
     properties: Arc<PlanProperties>,
     metrics: ExecutionPlanMetricsSet,
 }
 
 impl FirstRowsExec {
-    /// Refuses to have no key, and what cannot be compared or is another thing each time.
+    /// Refuses an empty list of keys, and expressions that cannot be compared or are volatile.
     pub fn try_new(
         mode: FirstRowsMode,
         keys: Vec<Arc<dyn PhysicalExpr>>,
         mut order: Vec<PhysicalSortExpr>,
         input: Arc<dyn ExecutionPlan>,
     ) -> Result<Self> {
-        // A key has one value of itself.
+        // A key is constant among its own rows.
         order.retain(|sort| !keys.contains(&sort.expr));
         if keys.is_empty() {
             return plan_err!("first rows without a key");
@@ -93,7 +93,7 @@ impl FirstRowsExec {
         Ok(Self { input, mode, keys, order, sorted_by: Vec::new(), properties, metrics })
     }
 
-    /// The same rows, sorted by their keys.
+    /// The same operator, with its output sorted by keys.
     pub fn sorted(self, sorted_by: Vec<KeySort>) -> Result<Self> {
         if self.mode == FirstRowsMode::Part && !sorted_by.is_empty() {
             return plan_err!("first rows of a part are not sorted");
@@ -133,7 +133,7 @@ impl FirstRowsExec {
         &self.order
     }
 
-    /// All keys, those first by which rows are to come out sorted.
+    /// The sort order for all keys. It begins with the keys by which the output is sorted.
     fn key_sorts(&self) -> Vec<PhysicalSortExpr> {
         let wanted = self.sorted_by.iter().map(|sort| (sort.key, sort.options));
         let is_other = |key: &usize| self.sorted_by.iter().all(|sort| sort.key != *key);
@@ -144,14 +144,14 @@ impl FirstRowsExec {
     }
 }
 
-/// One partition while it runs.
+/// The running operator for one partition.
 struct FirstRows {
     input: SendableRecordBatchStream,
     mode: FirstRowsMode,
     batch_rows: usize,
     kept: Kept,
     leaving: Leaving,
-    /// What comes out instead of what is kept, once that was too much.
+    /// Set when `kept` outgrew its memory: the same rows from a sort that can spill.
     sorted: Option<SendableRecordBatchStream>,
     sorted_by: Vec<PhysicalSortExpr>,
     order: Vec<PhysicalSortExpr>,
@@ -180,7 +180,7 @@ impl FirstRows {
         }
     }
 
-    /// Reads until the input has ended or no more is to be held.
+    /// Reads until the input ends or the kept rows reach their limit.
     async fn read(&mut self) -> Result<()> {
         while let Some(batch) = self.input.next().await {
             self.kept.add(&batch?)?;
@@ -205,7 +205,7 @@ impl FirstRows {
         }
     }
 
-    /// Sorting is worth it only where it can leave memory for disk.
+    /// Whether temporary files are available. Without them a sort needs as much memory.
     fn may_sort(&self) -> bool {
         self.context.runtime_env().disk_manager.tmp_files_enabled()
     }
@@ -217,7 +217,7 @@ impl FirstRows {
         }
     }
 
-    /// Sorts what was kept and what is still to come.
+    /// Continues with a sort of the rows kept so far and the rest of the input.
     fn sort_instead(&mut self) -> Result<()> {
         let schema = self.input.schema();
         let leaving = (mem::take(&mut self.leaving), self.batch_rows);

@@ -1,4 +1,5 @@
-//! The functions that a fragment may name: DataFusion's own and the hyperfunctions. Both ends have the same list.
+//! The functions that a fragment may contain: those of DataFusion and the hyperfunctions. Gateways and data nodes have
+//! the same list.
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
@@ -14,7 +15,7 @@ struct Functions {
     aggregate: HashMap<String, Arc<AggregateUDF>>,
 }
 
-// Later ones win: a hyperfunction replaces DataFusion's function of its name.
+// Later entries win: a hyperfunction replaces DataFusion's function of the same name.
 static FUNCTIONS: LazyLock<Functions> = LazyLock::new(|| {
     let mut functions = Functions { scalar: HashMap::new(), aggregate: HashMap::new() };
     let scalar = SessionStateDefaults::default_scalar_functions().into_iter();
@@ -34,27 +35,27 @@ static FUNCTIONS: LazyLock<Functions> = LazyLock::new(|| {
     functions
 });
 
-/// Whether a shard knows exactly this function: by name, and with the same options inside.
+/// Whether a shard knows exactly this function, with the same name and the same options.
 #[must_use]
 pub fn is_known_scalar(function: &ScalarUDF) -> bool {
     FUNCTIONS.scalar.get(function.name()).is_some_and(|known| known.as_ref() == function)
 }
 
-/// Whether a shard knows exactly this aggregate, or the one that this is a variant of for rows that come in order.
+/// Whether a shard knows this aggregate, or the aggregate of which this is the variant for sorted input.
 ///
-/// What travels is the name: the shard takes the aggregate that puts the rows in order itself, to the same result.
+/// Only the name travels. The shard then uses the aggregate that sorts by itself, with the same result.
 #[must_use]
 pub fn is_known_aggregate(function: &AggregateUDF) -> bool {
     let Some(known) = FUNCTIONS.aggregate.get(function.name()) else { return false };
     known.as_ref() == function || in_order(known).is_some_and(|variant| variant == *function)
 }
 
-/// What the optimizer replaces an aggregate with when its input has the order of its ORDER BY.
+/// The variant by which the optimizer replaces an aggregate whose input already has the order of its ORDER BY.
 fn in_order(function: &AggregateUDF) -> Option<AggregateUDF> {
     function.clone().with_beneficial_ordering(true).ok().flatten()
 }
 
-/// A context that knows the functions, for decoding.
+/// A context with these functions, for decoding.
 pub(crate) fn context(config: SessionConfig, runtime: Arc<RuntimeEnv>) -> TaskContext {
     TaskContext::new(
         None,

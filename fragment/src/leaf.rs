@@ -1,5 +1,5 @@
-//! The leaf of a fragment: the rows of the chunks that a request names, as one partition; all of them, or those that the
-//! plan above needs, without an order or in one.
+//! The leaf of a fragment. It returns the rows of the chunks that a request names, as one partition. These are all rows
+//! or only those that the plan needs, in any order or in a given one.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -26,7 +26,8 @@ use meridian_proto::{SchemaVersion, TableId};
 use crate::bound::{Bound, bounds_of, intersect};
 use crate::want::{Series, SortColumn, Want};
 
-/// Reads chunks of one table. Only a description: its rows come from the [`ChunkSource`] of the [`TaskContext`].
+/// Reads chunks of one table. This is only a description: the rows come from the [`ChunkSource`] in the
+/// [`TaskContext`].
 #[derive(Debug)]
 pub struct ChunkScanExec {
     table: TableId,
@@ -38,37 +39,38 @@ pub struct ChunkScanExec {
     properties: Arc<PlanProperties>,
 }
 
-/// What a shard gives a leaf to read from.
+/// The source of a leaf's rows on a shard.
 pub trait ChunkSource: Send + Sync {
-    /// Rows of the request's chunks: the columns at the leaf's projection of the table's schema, in that order. Rows
-    /// outside of its bounds may be left out, and those that it does not want.
+    /// Rows of the request's chunks, with the columns of the leaf's projection. Rows outside the leaf's bounds and rows
+    /// that it does not want may be left out.
     fn open(&self, leaf: &ChunkScanExec) -> Result<SendableRecordBatchStream>;
 
-    /// One answer per fact that the leaf wants, for the rows that the stream left out because their answers are known.
-    /// Asked once the stream has ended; `None`: it left out none.
+    /// One answer for each fact that the leaf wants. They cover the rows that the stream left out because their answers
+    /// are known from metadata. To be called after the end of the stream. `None`: no rows were left out.
     fn facts(&self) -> Option<Vec<ScalarValue>> {
         None
     }
 
-    /// The groups of the rows that the stream left out because they were added up. Asked once the stream has ended.
+    /// The groups of the rows that the stream left out because the leaf has aggregated them. To be called after the end
+    /// of the stream.
     fn groups(&self) -> Result<Option<BucketStates>> {
         Ok(None)
     }
 }
 
-/// Groups that a leaf has added up, one row each.
+/// Groups that a leaf has aggregated, one row each.
 pub struct BucketStates {
-    /// One array per key column, as the columns are.
+    /// One array per key column, in the columns' types.
     pub keys: Vec<ArrayRef>,
-    /// Starts of buckets, as the time column's numbers.
+    /// Start of each group's bucket, as a number in the time column's unit.
     pub buckets: ArrayRef,
     pub measures: Vec<ArrayRef>,
 }
 
-/// The extension under which a source travels in a session config, which wants a sized type.
+/// Wraps a source as an extension of the session config, which needs a sized type.
 struct Source(Arc<dyn ChunkSource>);
 
-/// Where the leaf of a plan that runs in this context gets its rows.
+/// The source for the leaf of a plan that runs in this context.
 pub(crate) fn source_of(context: &TaskContext) -> Result<Arc<dyn ChunkSource>> {
     match context.session_config().get_extension::<Source>() {
         Some(source) => Ok(Arc::clone(&source.0)),
@@ -76,11 +78,11 @@ pub(crate) fn source_of(context: &TaskContext) -> Result<Arc<dyn ChunkSource>> {
     }
 }
 
-/// Rows after which a partial aggregate that found hardly any two in one group goes on without looking for more. With long
-/// texts as keys DataFusion's 100,000 were 200 MB, for nothing.
+/// Rows after which a partial aggregate checks whether it combines any. If hardly two rows share a group, it passes the
+/// rest on without grouping. With long texts as keys, DataFusion's default of 100,000 rows took 200 MB for nothing.
 const PARTIAL_ROWS_MIN: usize = 20_000;
 
-/// The context that a decoded fragment is executed with.
+/// The context for executing a decoded fragment.
 #[must_use]
 pub fn task_context(source: Arc<dyn ChunkSource>, runtime: Arc<RuntimeEnv>, batch_rows: usize) -> Arc<TaskContext> {
     static CONFIG: LazyLock<SessionConfig> = LazyLock::new(|| {
@@ -89,11 +91,11 @@ pub fn task_context(source: Arc<dyn ChunkSource>, runtime: Arc<RuntimeEnv>, batc
         config
     });
     let mut config = CONFIG.clone().with_extension(Arc::new(Source(source)));
-    // Options are shared until one of them is set.
+    // The options are shared by all contexts until one of them is changed.
     if config.batch_size() != batch_rows {
         config = config.with_batch_size(batch_rows);
     }
-    // What was decoded holds its functions; nothing is found by its name any more.
+    // A decoded plan contains its functions, so none is looked up by name here.
     Arc::new(TaskContext::new(
         None,
         "fragment".to_owned(),
@@ -106,7 +108,7 @@ pub fn task_context(source: Arc<dyn ChunkSource>, runtime: Arc<RuntimeEnv>, batc
     ))
 }
 
-/// The leaf of a fragment that was checked: every allowed operator has one input.
+/// The leaf of a checked fragment, in which every operator has one input.
 #[must_use]
 pub fn leaf_of(plan: &Arc<dyn ExecutionPlan>) -> Option<&ChunkScanExec> {
     let mut node = plan;
@@ -122,7 +124,7 @@ pub fn leaf_of(plan: &Arc<dyn ExecutionPlan>) -> Option<&ChunkScanExec> {
 }
 
 impl ChunkScanExec {
-    /// Refuses positions outside the table's schema and bounds of another type than their column.
+    /// Refuses positions outside the table's schema, and bounds whose type differs from their column's.
     pub fn try_new(
         table: TableId,
         schema_version: SchemaVersion,
@@ -141,7 +143,8 @@ impl ChunkScanExec {
             EmissionType::Incremental,
             Boundedness::Bounded,
         )
-        // The shard yields per batch. Said here, or the optimizer wraps the leaf in an operator that needs tokio.
+        // The shard yields after each batch. Without this declaration, the optimizer would wrap the leaf in an
+        // operator that needs tokio.
         .with_scheduling_type(SchedulingType::Cooperative);
         let properties = Arc::new(properties);
         Ok(Self { table, schema_version, table_schema, projection, bounds, want: Want::Rows, properties })
@@ -178,7 +181,7 @@ impl ChunkScanExec {
         &self.want
     }
 
-    /// The same leaf for what its plan needs.
+    /// The same leaf, restricted to the rows that its plan needs.
     pub fn with_want(&self, want: Want) -> Result<Self> {
         want.validate(&self.table_schema)?;
         let properties = match &want {
@@ -188,7 +191,8 @@ impl ChunkScanExec {
         Ok(Self { want, properties, ..self.bounded(Vec::new()) })
     }
 
-    /// Refuses an order that the output does not show: nobody could rely on it.
+    /// The properties of a sorted leaf. Refuses an order by a column that is not in the output, since no operator could
+    /// use it.
     fn sorted_properties(&self, order: &[SortColumn]) -> Result<PlanProperties> {
         let schema = self.schema();
         let sort = |by: &SortColumn| {
@@ -203,7 +207,7 @@ impl ChunkScanExec {
         Ok(self.properties.as_ref().clone().with_eq_properties(ordered))
     }
 
-    /// The same leaf, pruned by `bounds` as well.
+    /// The same leaf with further bounds.
     pub fn with_bounds(&self, bounds: Vec<Bound>) -> Result<Self> {
         validate_bounds(&self.table_schema, &bounds)?;
         Ok(self.bounded(bounds))
@@ -328,7 +332,7 @@ impl ExecutionPlan for ChunkScanExec {
         source_of(&context)?.open(self)
     }
 
-    /// Takes bounds out of the filters above it and leaves the filters where they are.
+    /// Derives bounds from the filters above the leaf, and leaves the filters in place.
     fn handle_child_pushdown_result(
         &self,
         phase: FilterPushdownPhase,
@@ -338,7 +342,7 @@ impl ExecutionPlan for ChunkScanExec {
         let filters = result.parent_filters.iter().flat_map(|parent| bounds_of(&parent.filter, &self.projection));
         let bounds: Vec<_> = filters.filter(|bound| self.fits(bound)).collect();
         let propagation = FilterPushdownPropagation::all_unsupported(result);
-        // Filters of the later phase change while the query runs; what they say at planning time bounds nothing.
+        // Filters of the later phase change during execution. Their state at planning time gives no bounds.
         if bounds.is_empty() || phase != FilterPushdownPhase::Pre {
             return Ok(propagation);
         }

@@ -1,11 +1,11 @@
-//! The language between planner and data node: a piece of a physical plan that runs on one shard, over the chunks that
-//! a request names.
+//! The language between planner and data node: a part of a physical plan that runs on one shard, over the chunks that a
+//! request names.
 //!
-//! A gateway builds a plan over a [`ChunkScanExec`], absorbs what [`is_pushable`] lets it, and [`encode`]s it. A data
-//! node [`decode`]s it, once per execution since plans with dynamic filters are good for one, and executes it with
-//! [`task_context`], whose [`ChunkSource`] supplies the leaf's rows. A data node in the gateway's own process gets most of
-//! them as they are, a [`SharedFragment`]. Both ends hold the plan against the same allow-list,
-//! and both resolve functions by name from the same list.
+//! A gateway builds a plan over a [`ChunkScanExec`], adds the operators that [`is_pushable`] allows, and [`encode`]s
+//! it. A data node [`decode`]s it once per execution, since a plan with dynamic filters can run only once. It executes
+//! the plan with [`task_context`], whose [`ChunkSource`] supplies the leaf's rows. A data node in the gateway's own
+//! process gets most plans as objects, without encoding ([`SharedFragment`]). Gateway and data node check the plan
+//! against the same list of allowed operators, and look up functions in the same list of names.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -41,5 +41,6 @@ pub use sorted::{sorted_groups, sorted_rows};
 pub use top_rows::{TopRows, top_rows};
 pub use want::{Buckets, Fact, Grid, Measure, Series, SortColumn, Top, Want};
 
-/// Version of the plan language. Plan bytes are bound to one major version of DataFusion, so it changes with that, too.
+/// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes
+/// with that version, too.
 pub const FRAGMENT_VERSION: u32 = 7;

@@ -1,14 +1,16 @@
-//! What operators of one process may hold together.
+//! The memory pool that the operators of a process share.
 //!
-//! Those that can spill (or hand on early what they have) get a fair share each, whatever the others hold, so that none
-//! fails because another came first; more than that they get while a quarter of all is free. Who holds more than its share
-//! is refused when it grows and spills, so that together they hold little more than there is, and not for long. The others
-//! get what is free, and a quarter of all in any case: merges of what was spilled are among them, and small statements beside
-//! large ones whose clients do not read on. A share is never less than an operator needs to go on at all, by spilling after
-//! each batch: many of them together hold more than there is then, rather than fail.
+//! Operators that can spill, or can emit early, are each guaranteed a fair share, so none fails because another one
+//! came first. An operator gets more while a quarter of the pool is free. Otherwise it is refused above its share, and
+//! spills. The pool is therefore exceeded only slightly and briefly.
 //!
-//! Hash aggregates count twice: they learn what they hold after they hold it, their buffers double when they grow, and what
-//! they spill or hand out is copied beside the groups.
+//! Other operators get the free memory, and a quarter of the pool in any case. Among them are merges of spilled data,
+//! and small statements beside large ones whose clients do not read. A share is never less than an operator needs to
+//! continue by spilling after each batch. With very many operators the pool is then exceeded, rather than any of them
+//! failing.
+//!
+//! The memory of hash aggregates counts twice. They report memory only after they have used it, their buffers double
+//! when they grow, and they copy groups in order to spill or emit them.
 
 use std::fmt;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -16,9 +18,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryPool, MemoryReservation};
 
-/// A part of the names of consumers that are hash aggregates.
+/// Part of the name that identifies a consumer as a hash aggregate.
 const HASH_AGGREGATE: &str = "HashAggregateStream";
-/// This part of all is for those that cannot spill.
+/// Operators that cannot spill are guaranteed 1 / this part of the pool.
 const OTHERS_PART: usize = 4;
 
 #[derive(Debug)]
@@ -28,7 +30,7 @@ pub struct OperatorPool {
     held: Mutex<Held>,
 }
 
-/// Bytes as they are counted.
+/// Bytes in use, as counted by [`counted`].
 #[derive(Debug, Default)]
 struct Held {
     spillers: usize,
@@ -56,13 +58,13 @@ impl Held {
         bytes_max.saturating_sub(self.by_spillers + self.by_others)
     }
 
-    /// Of one that can spill.
+    /// The share of each operator that can spill.
     fn share(&self, bytes_max: usize) -> usize {
         bytes_max.saturating_sub(self.by_others.max(bytes_max / OTHERS_PART)) / self.spillers.max(1)
     }
 }
 
-/// Bytes as they are counted.
+/// The bytes that count for a consumer: twice the real ones for a hash aggregate.
 fn counted(consumer: &MemoryConsumer, bytes: usize) -> usize {
     if consumer.name().contains(HASH_AGGREGATE) { bytes.saturating_mul(2) } else { bytes }
 }
@@ -156,7 +158,7 @@ mod tests {
         let pool: Arc<dyn MemoryPool> = Arc::new(OperatorPool::new(100, 30));
         let spiller = |name: &str| MemoryConsumer::new(name).with_can_spill(true).register(&pool);
         let (first, second) = (spiller("ExternalSorter[0]"), spiller("ExternalSorter[1]"));
-        // A quarter stays free for others, above the share of 37.
+        // A quarter is kept free for others. Until then, an operator can exceed its fair share of 37.
         first.try_grow(75).unwrap();
         assert!(first.try_grow(1).is_err());
         second.try_grow(37).unwrap();
@@ -164,12 +166,12 @@ mod tests {
         let merge = MemoryConsumer::new("SortPreservingMergeExec[0]").register(&pool);
         merge.try_grow(25).unwrap();
         assert!(merge.try_grow(1).is_err());
-        // It spilled.
+        // The first operator spills.
         first.shrink(75);
         first.try_grow(25).unwrap();
         drop(second);
         first.try_grow(50).unwrap();
-        // Of eleven, a ninth part of all would be too little to work with.
+        // With eleven operators the fair share is too small, so each gets the minimum.
         let many: Vec<_> = (0..10).map(|_| spiller("ExternalSorter[2]")).collect();
         assert!(many.iter().all(|one| one.try_grow(30).is_ok() && one.try_grow(1).is_err()));
     }

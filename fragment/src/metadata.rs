@@ -1,5 +1,5 @@
-//! Aggregates answered by metadata: below it a partial aggregate runs over the rows of which not everything is known, and
-//! behind its states this operator puts one more row of states, for the rows that were never read.
+//! Aggregates that are answered from metadata. Below this operator, a partial aggregate handles the rows whose metadata
+//! does not suffice. After its states, the operator returns one more row of states, for the rows that were never read.
 
 use std::fmt;
 use std::sync::Arc;
@@ -30,7 +30,8 @@ pub struct MetadataAggregateExec {
 }
 
 impl MetadataAggregateExec {
-    /// `input`: a partial aggregate without groups, one column of state each, over a leaf that wants its facts.
+    /// `input`: a partial aggregate without groups and with one state column per function, over a leaf that wants its
+    /// facts.
     pub fn try_new(input: Arc<dyn ExecutionPlan>) -> Result<Self> {
         let is_partial = |aggregate: &&AggregateExec| {
             *aggregate.mode() == AggregateMode::Partial
@@ -54,7 +55,7 @@ impl MetadataAggregateExec {
     }
 }
 
-/// Of an operator that puts states behind those of its input.
+/// Properties of an operator that appends states to those of its input.
 pub(crate) fn properties_over(input: &Arc<dyn ExecutionPlan>) -> Arc<PlanProperties> {
     let properties = PlanProperties::new(
         EquivalenceProperties::new(input.schema()),
@@ -81,7 +82,7 @@ fn is_kind(function: &AggregateFunctionExpr, fact: Fact) -> bool {
     function.fun().name() == name
 }
 
-/// The question that an aggregate asks; `columns` are the positions in the table's schema of its input's columns.
+/// The fact that an aggregate needs. `columns`: positions in the table's schema of the columns of its input.
 pub(crate) fn fact_of(function: &AggregateFunctionExpr, columns: &[Option<usize>]) -> Option<Fact> {
     if function.is_distinct() || !function.order_bys().is_empty() {
         return None;
@@ -94,7 +95,8 @@ pub(crate) fn fact_of(function: &AggregateFunctionExpr, columns: &[Option<usize>
     let column = *columns.get(argument.downcast_ref::<Column>()?.index())?.as_ref()?;
     let field = function.field();
     let data_type = field.data_type();
-    let has_order = is_exact(data_type) || data_type.is_floating() || matches!(data_type, DataType::Decimal128(..));
+    let is_numeric = matches!(data_type, DataType::Decimal128(..) | DataType::LargeBinary);
+    let has_order = is_exact(data_type) || data_type.is_floating() || is_numeric;
     match function.fun().name() {
         "count" => Some(Fact::Count(column)),
         "min" if has_order => Some(Fact::Min(column)),
@@ -155,7 +157,8 @@ impl ExecutionPlan for MetadataAggregateExec {
         let source = source_of(&context)?;
         let schema = self.schema();
         let rest = self.input.execute(partition, context)?;
-        // Only when the aggregate has ended has the leaf read everything, and knows what it left out.
+        // The leaf has read everything only when the aggregate has ended. Only then does it know which rows it left
+        // out.
         let last = {
             let schema = Arc::clone(&schema);
             stream::once(async move { states(source.as_ref(), &schema) })

@@ -1,5 +1,5 @@
-//! Schemas of tables as they travel. One is part of every fragment over its table and grows with its columns, so that
-//! writing and reading it anew would be most of the work for a small statement: the last ones are kept.
+//! A cache of encoded table schemas. Every fragment contains the schema of its table, which grows with the number of
+//! columns. Encoding and decoding it each time would be most of the work for a small statement.
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -10,12 +10,13 @@ use datafusion::common::{DataFusionError, Result};
 use datafusion_proto::protobuf;
 use prost::Message;
 
-/// Tables that are asked for at the same time; the schema of 20 columns takes 4 KiB in both forms together.
+/// Most cached schemas: one for each table that is in use at the same time. A schema of 20 columns takes 4 KiB in both
+/// forms together.
 const SCHEMAS_MAX: usize = 64;
-/// A longer one is not kept: 64 x 64 KiB = 4 MiB of bytes.
+/// Longest encoded schema that is cached: 64 x 64 KiB = 4 MiB of bytes.
 const SCHEMA_BYTES_MAX: usize = 64 << 10;
 
-/// The oldest first.
+/// The cached schemas, the oldest first.
 static KEPT: Mutex<VecDeque<(Bytes, SchemaRef)>> = Mutex::new(VecDeque::new());
 
 pub(crate) fn encode_schema(schema: &SchemaRef) -> Result<Bytes> {
@@ -53,7 +54,7 @@ fn keep(bytes: &Bytes, schema: &SchemaRef) {
     if kept.len() >= SCHEMAS_MAX {
         kept.pop_front();
     }
-    // A copy: what came in a message would hold all of it.
+    // The bytes are copied: a slice would keep the whole message in memory.
     kept.push_back((Bytes::copy_from_slice(bytes), Arc::clone(schema)));
 }
 
@@ -64,7 +65,7 @@ mod tests {
     use super::*;
 
     fn schema(name: &str, nullable: bool) -> SchemaRef {
-        let metadata = [("k".to_owned(), name.to_owned())].into();
+        let metadata = [("k", name)];
         let field = Field::new(name, DataType::Int64, nullable).with_metadata(metadata);
         Arc::new(Schema::new(vec![field, Field::new("b", DataType::Utf8, false)]))
     }

@@ -9,7 +9,8 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 pub struct SharedFragment(Arc<dyn ExecutionPlan>);
 
 impl SharedFragment {
-    /// `None` where a part of the plan is good for one execution only: a sort with a limit keeps the bound that it found.
+    /// Shares a plan; `None` if a part of it can be executed only once. A sort with a limit is such a part, since it
+    /// keeps the bound that it found.
     #[must_use]
     pub fn of(plan: &Arc<dyn ExecutionPlan>) -> Option<Self> {
         let mut node = plan;

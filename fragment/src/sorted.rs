@@ -1,5 +1,5 @@
-//! Where the rows of a shard's leaf can come sorted: by columns that tell series apart, then by time, as segments are
-//! sorted. A promise is made only where the values' order is SQL's, bit for bit.
+//! Decides when a shard's leaf can return sorted rows: by columns that identify series, then by time, as segments are
+//! sorted. This is promised only for types whose order in segments is exactly that of SQL.
 
 use std::sync::Arc;
 
@@ -15,10 +15,10 @@ use crate::choose::SeriesOrder;
 use crate::trace::{Trace, source_of, trace, with_sorted_leaf};
 use crate::want::{SortColumn, Want, is_exact};
 
-/// Nulls last: how SQL sorts when nothing else is said, so that an ORDER BY above finds it done.
+/// Nulls last, as SQL sorts by default. An ORDER BY above then needs no further sort.
 const ASCENDING: arrow::compute::SortOptions = arrow::compute::SortOptions { descending: false, nulls_first: false };
 
-/// The same rows sorted so, by a leaf that reads them in that order. `None`: it does not.
+/// The same plan with sorted rows, from a leaf that reads them in that order. `None` if the leaf cannot.
 pub fn sorted_rows(
     plan: &Arc<dyn ExecutionPlan>,
     sorts: &[PhysicalSortExpr],
@@ -30,8 +30,8 @@ pub fn sorted_rows(
     with_sorted_leaf(plan, leaf).map(Some)
 }
 
-/// The same for an aggregate whose groups take more memory the more rows they have. Others are faster over rows as they
-/// lie: merging 4000 series of 1000 rows costs half as much again as adding them up in a table of all groups.
+/// Sorts the input of an aggregate whose groups need more memory the more rows they have. Other aggregates are faster
+/// with unsorted rows: merging 4000 series of 1000 rows takes half as long again as a hash table of all groups.
 pub(crate) fn over_sorted(node: &AggregateExec, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let holds_rows = |function: &Arc<AggregateFunctionExpr>| {
         function.is_distinct()
@@ -40,8 +40,8 @@ pub(crate) fn over_sorted(node: &AggregateExec, order: &SeriesOrder) -> Result<O
     if node.aggr_expr().iter().any(holds_rows) { sorted_groups(node, order) } else { Ok(None) }
 }
 
-/// The aggregate over rows that are sorted by its groups, when groups are made of series: it holds one group at a time, and
-/// groups come out sorted.
+/// The aggregate over rows that are sorted by its groups, if groups consist of series. It then keeps one group at a
+/// time, and returns the groups sorted.
 pub fn sorted_groups(node: &AggregateExec, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let groups = node.group_expr();
     if groups.is_empty() || groups.has_grouping_set() || node.limit_options().is_some() {
@@ -69,7 +69,7 @@ pub fn sorted_groups(node: &AggregateExec, order: &SeriesOrder) -> Result<Option
     Ok(Some(Arc::new(sorted)))
 }
 
-/// What the leaf is to sort by; columns that have one value only sort nothing.
+/// The columns by which the leaf must sort. Columns with a single value are left out.
 fn leaf_order(trace: &Trace<'_>, sorts: &[PhysicalSortExpr], order: &SeriesOrder) -> Option<Vec<SortColumn>> {
     let pinned = pinned(trace);
     let mut columns: Vec<SortColumn> = Vec::new();
@@ -79,7 +79,7 @@ fn leaf_order(trace: &Trace<'_>, sorts: &[PhysicalSortExpr], order: &SeriesOrder
         if pinned.contains(&column) || columns.iter().any(|by| by.column == column) {
             continue;
         }
-        // Within a time nothing is sorted.
+        // Rows with the same time are in no order, so no column can follow the time.
         if is_by_time || !trace.leaf.projection().contains(&column) {
             return None;
         }
@@ -90,19 +90,21 @@ fn leaf_order(trace: &Trace<'_>, sorts: &[PhysicalSortExpr], order: &SeriesOrder
         }
         columns.push(SortColumn { column, options: sort.options });
     }
-    // By time alone a leaf merges what it has of a series; with all series at once it would hold too much.
+    // To sort by time alone, a leaf merges the rows of the selected series. With all series at once this would take
+    // too much memory.
     let is_of_series = |column: &usize| pinned.contains(column) || columns.iter().any(|by| by.column == *column);
     let is_narrow = order.all_series().is_empty() || order.all_series().iter().any(is_of_series);
     (!columns.is_empty() && is_narrow).then_some(columns)
 }
 
-/// Columns that a predicate leaves one value of.
+/// Columns for which a predicate leaves a single value.
 fn pinned(trace: &Trace<'_>) -> Vec<usize> {
     let bounds = trace.predicates.iter().filter_map(|(predicate, columns)| exact_bound_of(predicate, columns));
     bounds.filter(|bound| bound.min.is_some() && bound.min == bound.max).map(|bound| bound.column).collect()
 }
 
-/// Whether values are compared the same way by segments and by SQL: not so floats (zeros, NaN), numerics, padded texts.
+/// Whether segments and SQL order the column's values in the same way. They differ for floats (zeros, NaN), numerics
+/// and padded texts.
 fn is_sorted_as_sql(trace: &Trace<'_>, column: usize) -> bool {
     let field = trace.leaf.table_schema().field(column);
     is_exact(field.data_type()) && !matches!(SqlType::of_field(field), None | Some(SqlType::Char(_)))

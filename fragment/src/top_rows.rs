@@ -1,5 +1,5 @@
-//! A sort with a limit knows more and more about what it still wants: its leaf, which reads chunks one after another, asks
-//! before each of them.
+//! A sort with a limit tightens its bound with every batch. Its leaf reads chunks one after another, and asks for the
+//! current bound before each of them.
 
 use std::sync::Arc;
 
@@ -12,17 +12,17 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use crate::bound::{Bound, bounds_of};
 use crate::trace::{source_of, trace};
 
-/// The first rows by a column that is never NULL.
+/// The first column of a sort with a limit. It is never NULL.
 pub struct TopRows {
-    /// By position in the table's schema.
+    /// Position in the table's schema.
     pub column: usize,
     pub is_descending: bool,
-    /// Its place in the sort's input.
+    /// Position in the sort's input.
     place: usize,
     filter: Arc<dyn PhysicalExpr>,
 }
 
-/// What a fragment sorts first by, when it keeps only the first rows of its leaf, perhaps of those that a filter takes.
+/// The first sort column of a fragment that keeps only the first rows of its leaf, perhaps after a filter.
 #[must_use]
 pub fn top_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<TopRows> {
     let mut node = fragment;
@@ -47,7 +47,7 @@ pub fn top_rows(fragment: &Arc<dyn ExecutionPlan>) -> Option<TopRows> {
 }
 
 impl TopRows {
-    /// What rows must keep to be among the first ones, by those that came so far.
+    /// The bound that further rows must satisfy to be among the first ones, given the rows so far.
     #[must_use]
     pub fn bound(&self) -> Option<Bound> {
         let current = self.filter.downcast_ref::<DynamicFilterPhysicalExpr>()?.current().ok()?;
@@ -57,7 +57,7 @@ impl TopRows {
     }
 }
 
-/// Without `x IS NULL`, as sorts write it where NULL comes first, which never holds.
+/// Removes `x IS NULL` from the filter, which is never true here. Sorts with NULLs first write it.
 fn without_null(filter: &Arc<dyn PhysicalExpr>) -> Arc<dyn PhysicalExpr> {
     let either = filter.downcast_ref::<BinaryExpr>().filter(|binary| *binary.op() == Operator::Or);
     match either {

@@ -1,4 +1,5 @@
-//! From an aggregate down to its leaf: where columns come from, and by which predicates rows are taken.
+//! Follows the operators from an aggregate down to its leaf: which table column each output column comes from, and
+//! which predicates select rows.
 
 use std::sync::Arc;
 
@@ -14,18 +15,19 @@ use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 
 use crate::leaf::ChunkScanExec;
 
-/// Operators that neither make up rows nor lose any but by predicates, down to the leaf.
+/// The path from an operator down to the leaf. Its operators only select rows by predicates, and neither create nor
+/// drop others.
 pub(crate) struct Trace<'a> {
     pub leaf: &'a ChunkScanExec,
-    /// Where each output column comes from; `None` when it is computed.
+    /// The table's column behind each output column; `None` for a computed one.
     pub columns: Vec<Option<usize>>,
     pub predicates: Vec<Predicate<'a>>,
 }
 
-/// With where each of its input's columns comes from.
+/// A predicate, with the table's column behind each column of its input.
 pub(crate) type Predicate<'a> = (&'a Arc<dyn PhysicalExpr>, Vec<Option<usize>>);
 
-/// `None` where another operator stands between.
+/// Traces an operator; `None` if the path contains any other kind of operator.
 pub(crate) fn trace(node: &Arc<dyn ExecutionPlan>) -> Option<Trace<'_>> {
     if let Some(leaf) = node.downcast_ref::<ChunkScanExec>() {
         let columns = leaf.projection().iter().copied().map(Some).collect();
@@ -53,7 +55,7 @@ pub(crate) fn source_of(expr: &Arc<dyn PhysicalExpr>, columns: &[Option<usize>])
     columns.get(expr.downcast_ref::<Column>()?.index()).copied().flatten()
 }
 
-/// The table's columns that an expression reads, when it reads nothing else and always gives the same for them.
+/// The table's columns that an expression reads. `None` if it also reads computed columns or is volatile.
 pub(crate) fn columns_of(expr: &Arc<dyn PhysicalExpr>, columns: &[Option<usize>]) -> Option<Vec<usize>> {
     if expr.exists(|node| Ok(node.is_volatile_node())).unwrap_or(true) {
         return None;
@@ -61,7 +63,7 @@ pub(crate) fn columns_of(expr: &Arc<dyn PhysicalExpr>, columns: &[Option<usize>]
     collect_columns(expr).iter().map(|column| columns.get(column.index()).copied().flatten()).collect()
 }
 
-/// The same plan over another leaf of the same columns, whose properties are the same, too.
+/// The same plan over another leaf with the same columns and properties.
 pub(crate) fn with_leaf(node: &Arc<dyn ExecutionPlan>, leaf: ChunkScanExec) -> Result<Arc<dyn ExecutionPlan>> {
     let children = node.children();
     let [child] = children.as_slice() else { return Ok(Arc::new(leaf)) };
@@ -70,7 +72,7 @@ pub(crate) fn with_leaf(node: &Arc<dyn ExecutionPlan>, leaf: ChunkScanExec) -> R
     Arc::clone(node).replace_children(vec![child], options)
 }
 
-/// The same plan over a leaf whose rows are sorted, which the operators above it are to know.
+/// The same plan over a sorted leaf. The operators above it take over its order.
 pub(crate) fn with_sorted_leaf(node: &Arc<dyn ExecutionPlan>, leaf: ChunkScanExec) -> Result<Arc<dyn ExecutionPlan>> {
     let children = node.children();
     let [child] = children.as_slice() else { return Ok(Arc::new(leaf)) };

@@ -1,24 +1,24 @@
-//! What a plan needs of a leaf's rows, when that is less than all of them.
+//! The rows that a plan needs from its leaf, if these are fewer than all.
 
 use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType, SchemaRef, TimeUnit};
 use datafusion::common::{Result, plan_err};
 
-/// Columns are positions in the table's schema.
+/// The wanted rows. Columns are positions in the table's schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Want {
     /// All rows that may lie within the bounds.
     #[default]
     Rows,
-    /// The same rows in an order: by columns that tell series apart, then by time.
+    /// The same rows, sorted by columns that identify series and then by time.
     Sorted(Vec<SortColumn>),
-    /// At least the rows that decide about each series. The bounds, and predicates on the key alone, are the whole
+    /// At least the rows that determine the result for each series. The bounds and predicates on the key are the whole
     /// predicate.
     Series(Series),
-    /// Answers for pieces of which everything is known, and the rows of the others. The bounds are the whole predicate.
+    /// Answers from metadata where it suffices, and the other rows. The bounds are the whole predicate.
     Facts(Vec<Fact>),
-    /// Aggregates of groups, and the rows that are in none of them. The bounds, and predicates on what segments are sorted
-    /// by, are the whole predicate.
+    /// Aggregated groups, and the rows that are in none of them. The bounds and predicates on the sort columns of
+    /// segments are the whole predicate.
     Buckets(Buckets),
 }
 
@@ -30,13 +30,14 @@ pub struct SortColumn {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Series {
-    /// Columns that tell series apart.
+    /// Columns that identify a series.
     pub key: Vec<usize>,
     /// The time column, which is never NULL.
     pub time: usize,
-    /// All rows of each series' least time.
+    /// Whether all rows with the least time of each series are wanted.
     pub first: bool,
-    /// All rows of each series' greatest time. With neither, any row of each series.
+    /// Whether all rows with the greatest time of each series are wanted. With neither flag, any row of each series
+    /// will do.
     pub last: bool,
 }
 
@@ -50,16 +51,16 @@ pub enum Fact {
     Max(usize),
 }
 
-/// Groups of rows that are equal in the key and lie in the same bucket of time.
+/// Groups of rows with the same key and the same bucket of time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Buckets {
     pub key: Vec<usize>,
     /// The time column, which is never NULL.
     pub time: usize,
-    /// `None`: all time is one bucket.
+    /// The buckets; `None` if all of time is one bucket.
     pub grid: Option<Grid>,
     pub measures: Vec<Measure>,
-    /// Only the groups of the buckets at one end are wanted.
+    /// Set if only the groups at one end of time are wanted.
     pub top: Option<Top>,
 }
 
@@ -76,11 +77,11 @@ pub enum Measure {
     Rows,
     /// Rows in which the column is not NULL.
     Count(usize),
-    /// Of doubles.
+    /// Sum of the column's values.
     Sum(usize),
     Min(usize),
     Max(usize),
-    /// The value of the row with the least time.
+    /// The value in the row with the least time.
     First(usize),
     FirstTime,
     Last(usize),
@@ -89,7 +90,7 @@ pub enum Measure {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Top {
-    /// Of buckets, not of groups.
+    /// Number of buckets, not of groups.
     pub count: usize,
     pub newest: bool,
 }
@@ -138,7 +139,7 @@ impl Want {
     }
 }
 
-/// Types whose values are compared the same way by zone maps, bounds and SQL, bit for bit.
+/// Whether zone maps, bounds and SQL compare the values of a type in exactly the same way.
 pub(crate) fn is_exact(data_type: &DataType) -> bool {
     use DataType::{Date32, Int16, Int32, Int64, Time64, Timestamp, Utf8};
     matches!(

@@ -1,5 +1,5 @@
-//! First rows are those that a plain loop finds, whatever the keys and orders, in one part or several, over the wire, and
-//! with little memory.
+//! Compares first rows with the result of a plain loop: for various keys and orders, in one or several parts, after
+//! encoding, and with little memory.
 
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
@@ -97,7 +97,7 @@ fn first_rows(mode: FirstRowsMode, keys: &[&str], order: &[PhysicalSortExpr]) ->
     Arc::new(FirstRowsExec::try_new(mode, keys, order.to_vec(), leaf()).unwrap())
 }
 
-/// Through bytes, as a shard runs it.
+/// Runs the plan as a shard does, after encoding and decoding it.
 fn run_in(
     plan: &Arc<dyn ExecutionPlan>,
     batches: &[RecordBatch],
@@ -122,7 +122,7 @@ impl Random {
     }
 }
 
-/// Few hosts and times, so that there are ties, in batches of any length, some of them empty.
+/// Rows with few hosts and times, so that there are ties. Batches have any length; some are empty.
 fn random_batches(random: &mut Random, hosts: u64, batches: usize) -> Vec<Vec<Row>> {
     let mut n = 0;
     let mut row = |random: &mut Random| {
@@ -144,7 +144,7 @@ fn random_batches(random: &mut Random, hosts: u64, batches: usize) -> Vec<Vec<Ro
         .collect()
 }
 
-/// A column of the order, of which rows are compared.
+/// A column of the order: its value, and how it is sorted.
 type Column = (fn(&Row) -> Option<f64>, bool, bool);
 
 const TIME: fn(&Row) -> Option<f64> = |row| row.time.map(|time| time as f64);
@@ -178,7 +178,7 @@ fn compare(a: &Row, b: &Row, order: &[Column]) -> Ordering {
     order.iter().map(by).find(|order| order.is_ne()).unwrap_or(Ordering::Equal)
 }
 
-/// Each key once, with a row before which no other one of the key comes.
+/// Checks that each key occurs once, with a row that no other row of the key precedes.
 fn check_first(found: &[Row], all: &[Row], key: impl Fn(&Row) -> String, order: &[Column]) {
     let mut best: BTreeMap<String, &Row> = BTreeMap::new();
     for row in all {
@@ -190,7 +190,7 @@ fn check_first(found: &[Row], all: &[Row], key: impl Fn(&Row) -> String, order: 
     assert_eq!(found.len(), best.len());
     let by_number: BTreeMap<i64, &Row> = all.iter().map(|row| (row.n, row)).collect();
     for row in found {
-        // NaN is no equal of itself.
+        // Compared as text, since NaN does not equal itself.
         assert_eq!(format!("{row:?}"), format!("{:?}", by_number[&row.n]), "a row goes through whole");
         let first = best.remove(&key(row)).unwrap_or_else(|| panic!("{row:?} is of a key that came before"));
         assert_eq!(compare(row, first, order), Ordering::Equal, "{row:?} for {first:?}");
@@ -219,7 +219,7 @@ fn rows_are_those_of_a_plain_loop_in_one_part_or_several() {
         let (order, columns) = &orders[seed as usize % orders.len()];
         let whole = run(&first_rows(Whole, &["host"], order), &batches);
         check_first(&rows_of(&whole), &all, host, columns);
-        // What is first of all is first among the first of parts, whatever a part is.
+        // The first rows of the parts include the first rows of the whole, however the rows are split.
         let (one, other) = batches.split_at(random.below(40) as usize);
         let part = first_rows(Part, &["host"], order);
         let parts = [run(&part, one), run(&part, other)].concat();
@@ -274,7 +274,7 @@ fn a_part_is_not_sorted_and_nothing_is_by_a_key_that_is_not_there() {
     assert!(first(Whole).sorted(by(1)).is_err());
 }
 
-/// Row `n` of the key `n % keys`, later ones before earlier ones.
+/// Rows with the numbers 0 to `rows`, of which row `n` has the key `n % keys`.
 fn numbered(rows: i64, keys: i64) -> Vec<RecordBatch> {
     let row = |n: i64| Row { host: Some((n % keys).to_string()), time: Some(n), v: None, n };
     let rows: Vec<Row> = (0..rows).map(row).collect();
@@ -283,7 +283,7 @@ fn numbered(rows: i64, keys: i64) -> Vec<RecordBatch> {
 
 #[test]
 fn no_keys_row_is_lost_when_a_part_lets_go_of_what_it_holds() {
-    // More keys than a part holds.
+    // There are more keys than a part keeps.
     let (rows, keys) = (300_000, 200_000);
     let batches = numbered(rows, keys);
     let latest = [sort("time", true, false)];
@@ -309,7 +309,7 @@ fn without_memory_a_part_lets_go_early_and_the_whole_says_so() {
     );
     let whole = run_in(&first_rows(Whole, &["host"], &latest), &batches, runtime());
     assert!(matches!(whole.unwrap_err().find_root(), DataFusionError::ResourcesExhausted(_)));
-    // A few keys need little memory, however many rows there are.
+    // With few keys, little memory suffices for any number of rows.
     let few = run_in(&first_rows(Whole, &["host"], &latest), &numbered(300_000, 100), runtime()).unwrap();
     assert_eq!(few.iter().map(RecordBatch::num_rows).sum::<usize>(), 100);
 }

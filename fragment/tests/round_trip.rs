@@ -1,4 +1,4 @@
-//! Fragments planned from SQL, encoded, decoded and run, give the rows that DataFusion gives without us; foreign
+//! Fragments that are planned from SQL, encoded, decoded and run return the same rows as DataFusion alone. Unknown
 //! operators and damaged bytes are refused.
 
 use std::sync::Arc;
@@ -63,11 +63,11 @@ impl TableProvider for LeafTable {
     async fn scan(
         &self,
         _session: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let projection = projection.cloned().unwrap_or_else(|| (0..self.0.fields().len()).collect());
+        let projection = projection.map_or_else(|| (0..self.0.fields().len()).collect(), <[usize]>::to_vec);
         let leaf = ChunkScanExec::try_new(TableId(16384), SchemaVersion(1), self.schema(), projection, Vec::new())?;
         Ok(Arc::new(leaf))
     }
@@ -98,7 +98,7 @@ fn batches() -> Vec<RecordBatch> {
 
 fn context(partitions: usize) -> SessionContext {
     let context = SessionContext::new_with_config(SessionConfig::new().with_target_partitions(partitions));
-    // As a gateway's session does: some take the place of DataFusion's.
+    // Registers the functions as a gateway's session does. Some replace DataFusion's.
     meridian_hyperfunctions::scalar_functions()
         .iter()
         .for_each(|function| context.register_udf(function.as_ref().clone()));
@@ -126,7 +126,7 @@ fn run(plan: Arc<dyn ExecutionPlan>) -> Result<Vec<RecordBatch>> {
     block_on(collect(plan, meridian_fragment::task_context(source, Arc::new(RuntimeEnv::default()), 8192)))
 }
 
-/// The fragment of a statement, over the wire, gives the rows of the statement.
+/// Checks that the fragment of a statement returns the statement's rows after encoding and decoding.
 fn check(sql: &str) -> Arc<dyn ExecutionPlan> {
     let plan = plan(sql);
     let decoded = decode(&encode(&plan).unwrap()).unwrap();
@@ -173,7 +173,7 @@ fn aggregate_of(sql: &str) -> Arc<dyn ExecutionPlan> {
     node
 }
 
-/// Its first half.
+/// The partial aggregate of a statement.
 fn partial_of(sql: &str) -> Arc<dyn ExecutionPlan> {
     let whole = aggregate_of(sql);
     let aggregate = whole.downcast_ref::<AggregateExec>().unwrap();
@@ -188,7 +188,7 @@ fn partial_of(sql: &str) -> Arc<dyn ExecutionPlan> {
     Arc::new(partial.unwrap())
 }
 
-/// Answers for the first batch instead of returning it.
+/// A source that answers for its first batch from metadata instead of returning it.
 struct Metadata;
 
 impl ChunkSource for Metadata {
@@ -225,7 +225,7 @@ fn metadata_adds_to_what_is_read() {
 
 const SERIES: SeriesOrder = SeriesOrder { segment_by: Vec::new(), flushed_by: Vec::new(), time: Some(0) };
 
-/// Has added up the first batch, as one group.
+/// A source that has aggregated its first batch into one group.
 struct Added;
 
 impl ChunkSource for Added {
@@ -329,7 +329,7 @@ fn groups_of_series_are_held_one_at_a_time_where_all_rows_are_sorted_by_them() {
     let chosen = choose_leaf(&partial_of(sql), &order).unwrap().unwrap();
     let decoded = decode(&encode(&chosen).unwrap()).unwrap();
     let shown = displayable(decoded.as_ref()).indent(false).to_string();
-    assert_contains!(&shown, "ordering_mode=Sorted");
+    assert_contains!(&shown, "group_clustering_mode=Full");
     assert_contains!(&shown, "MergeScan: table=16384, columns=[host, v], order=[host ASC NULLS LAST]");
     for sql in [
         "select n, median(v) from t group by n",

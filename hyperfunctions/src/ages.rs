@@ -1,4 +1,5 @@
-//! Spans of time as people count them: `age`, `justify_days`, `justify_hours`, `justify_interval`; and seconds since 1970.
+//! Intervals as people count them: `age`, `justify_days`, `justify_hours`, `justify_interval`. Also timestamps from
+//! seconds since 1970.
 
 use std::sync::Arc;
 
@@ -27,14 +28,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         &[Form::new(&[Kind::Interval], Kind::Interval, |columns| justified(columns, justify_hours))];
     static BOTH: &[Form] =
         &[Form::new(&[Kind::Interval], Kind::Interval, |columns| justified(columns, justify_interval))];
-    static SECONDS: &[Form] = &[Form::new(&[Kind::Double], Kind::Timestamptz, of_seconds)];
-    of_forms(&[
-        ("age", AGE),
-        ("justify_days", DAYS),
-        ("justify_hours", HOURS),
-        ("justify_interval", BOTH),
-        ("to_timestamp", SECONDS),
-    ])
+    of_forms(&[("age", AGE), ("justify_days", DAYS), ("justify_hours", HOURS), ("justify_interval", BOTH)])
 }
 
 fn ages(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -51,7 +45,7 @@ fn ages(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(later.zip(earlier).map(age).collect::<Result<IntervalMonthDayNanoArray>>()?))
 }
 
-/// Years, months, days and time between two timestamps; a month is as long as the one of the earlier.
+/// Years, months, days and time between two timestamps. Borrowed days come from the month of the earlier timestamp.
 fn age(later: i64, earlier: i64) -> IntervalMonthDayNano {
     let is_negative = later < earlier;
     let (later, earlier) = if is_negative { (earlier, later) } else { (later, earlier) };
@@ -69,7 +63,7 @@ fn age(later: i64, earlier: i64) -> IntervalMonthDayNano {
         months -= 1;
     }
     let sign = if is_negative { -1 } else { 1 };
-    // Of two timestamps both fit by far.
+    // The difference of any two timestamps fits both fields.
     IntervalMonthDayNano {
         months: sign * months as i32,
         days: sign * days as i32,
@@ -108,7 +102,7 @@ fn justify_hours(interval: IntervalMonthDayNano) -> Option<IntervalMonthDayNano>
 }
 
 fn justify_interval(interval: IntervalMonthDayNano) -> Option<IntervalMonthDayNano> {
-    // Days first where both have one sign: their sum might be too many.
+    // If days and time have the same sign, days are carried first: their sum with the carried hours might overflow.
     let is_uniform = i64::from(interval.days).signum() * interval.nanoseconds.signum() > 0;
     let interval = if is_uniform { carry_days(interval)? } else { interval };
     let mut justified = carry_days(carry_hours(interval)?)?;
@@ -124,13 +118,13 @@ fn justify_interval(interval: IntervalMonthDayNano) -> Option<IntervalMonthDayNa
     Some(justified)
 }
 
-/// Whole months of the days.
+/// Carries whole months from the days.
 fn carry_days(interval: IntervalMonthDayNano) -> Option<IntervalMonthDayNano> {
     let months = interval.months.checked_add(interval.days / DAYS_PER_MONTH)?;
     Some(IntervalMonthDayNano { months, days: interval.days % DAYS_PER_MONTH, ..interval })
 }
 
-/// Whole days of the hours.
+/// Carries whole days from the time.
 fn carry_hours(interval: IntervalMonthDayNano) -> Option<IntervalMonthDayNano> {
     let days = interval.days.checked_add(i32::try_from(interval.nanoseconds / NS_PER_DAY).ok()?)?;
     Some(IntervalMonthDayNano { days, nanoseconds: interval.nanoseconds % NS_PER_DAY, ..interval })
@@ -147,8 +141,8 @@ fn align_time(interval: &mut IntervalMonthDayNano) {
     }
 }
 
-/// `to_timestamp` of seconds.
-fn of_seconds(columns: &[ArrayRef]) -> Result<ArrayRef> {
+/// `to_timestamp(seconds)`.
+pub(crate) fn of_seconds(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let seconds = columns[0].as_primitive::<Float64Type>().iter();
     let times = seconds.map(|seconds| seconds.map(timestamp).transpose());
     let times: TimestampMicrosecondArray = times.collect::<Result<_>>()?;

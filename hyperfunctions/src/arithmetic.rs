@@ -1,21 +1,15 @@
-//! Arithmetic that fails where PostgreSQL's fails and rounds where it rounds: integers do not wrap around, floats do not
-//! overflow and are not divided by zero, quotients of numerics keep 16 digits behind the point, floats become integers by
-//! rounding, numerics the nearest double.
+//! Arithmetic that fails and rounds as in PostgreSQL. Integers do not wrap around. Floats do not overflow and cannot be
+//! divided by zero. Floats become integers by rounding, and numerics become the nearest double.
 
 use std::sync::{Arc, LazyLock};
 
-use arrow::array::{Array, ArrayRef, AsArray, Datum, Decimal128Array, Float32Array, Float64Array};
+use arrow::array::{Array, ArrayRef, AsArray, Datum, Float32Array, Float64Array, LargeBinaryArray};
 use arrow::buffer::NullBuffer;
 use arrow::compute::kernels::numeric;
-use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Float32Type, Float64Type, i256};
-use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err, internal_err, plan_err};
+use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Float32Type, Float64Type};
+use datafusion::common::{Result, ScalarValue, exec_err, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
-
-/// Scale of every numeric quotient.
-pub const QUOTIENT_SCALE: i8 = 16;
-/// One less than a numeric column without limits has, by which the two are told apart: a quotient's digits are all shown.
-pub const QUOTIENT_PRECISION: u8 = DIGITS_MAX - 1;
-const DIGITS_MAX: u8 = 38;
+use meridian_proto::numeric::write_text;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Operation {
@@ -26,14 +20,13 @@ enum Operation {
     FloatSubtract,
     FloatMultiply,
     FloatDivide,
-    NumericDivide,
     Round,
     NumericToDouble,
     DoubleToReal,
 }
 
 impl Operation {
-    const ALL: [Self; 11] = [
+    const ALL: [Self; 10] = [
         Self::IntegerAdd,
         Self::IntegerSubtract,
         Self::IntegerMultiply,
@@ -41,7 +34,6 @@ impl Operation {
         Self::FloatSubtract,
         Self::FloatMultiply,
         Self::FloatDivide,
-        Self::NumericDivide,
         Self::Round,
         Self::NumericToDouble,
         Self::DoubleToReal,
@@ -56,7 +48,6 @@ impl Operation {
             Self::FloatSubtract => "float_subtract",
             Self::FloatMultiply => "float_multiply",
             Self::FloatDivide => "float_divide",
-            Self::NumericDivide => "numeric_divide",
             Self::Round => "round_half_even",
             Self::NumericToDouble => "numeric_to_double",
             Self::DoubleToReal => "double_to_real",
@@ -69,7 +60,7 @@ impl Operation {
             Self::FloatAdd | Self::FloatSubtract | Self::FloatMultiply | Self::FloatDivide | Self::Round => {
                 data_type.is_floating()
             }
-            Self::NumericDivide | Self::NumericToDouble => matches!(data_type, DataType::Decimal128(..)),
+            Self::NumericToDouble => matches!(data_type, DataType::Decimal128(..) | DataType::LargeBinary),
             Self::DoubleToReal => *data_type == DataType::Float64,
         }
     }
@@ -93,7 +84,7 @@ static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
     Operation::ALL.into_iter().map(function).collect()
 });
 
-/// All of them.
+/// All functions of this module.
 #[must_use]
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
     FUNCTIONS.clone()
@@ -124,9 +115,7 @@ getters! {
     float_multiply = FloatMultiply;
     /// `a / b` of one float type.
     float_divide = FloatDivide;
-    /// `a / b` of numerics.
-    numeric_divide = NumericDivide;
-    /// A float's nearest whole number, of two the even one.
+    /// The nearest whole number of a float; halves go to the even one.
     round_half_even = Round;
     /// The double that is nearest to a numeric.
     numeric_to_double = NumericToDouble;
@@ -145,7 +134,7 @@ impl ScalarUDFImpl for Arithmetic {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         let count = if self.operation.takes_one() { 1 } else { 2 };
-        let uniform = self.operation == Operation::NumericDivide || types.windows(2).all(|pair| pair[0] == pair[1]);
+        let uniform = types.windows(2).all(|pair| pair[0] == pair[1]);
         if types.len() == count && uniform && types.iter().all(|t| self.operation.takes(t)) {
             return Ok(types.to_vec());
         }
@@ -155,7 +144,6 @@ impl ScalarUDFImpl for Arithmetic {
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         match (self.operation, types) {
-            (Operation::NumericDivide, _) => Ok(DataType::Decimal128(QUOTIENT_PRECISION, QUOTIENT_SCALE)),
             (Operation::NumericToDouble, _) => Ok(DataType::Float64),
             (Operation::DoubleToReal, _) => Ok(DataType::Float32),
             (_, [first, ..]) => Ok(first.clone()),
@@ -173,9 +161,6 @@ impl ScalarUDFImpl for Arithmetic {
                 Operation::FloatAdd | Operation::FloatSubtract | Operation::FloatMultiply | Operation::FloatDivide,
                 [left, right],
             ) => floats(self.operation, left, right, args.number_rows)?,
-            (Operation::NumericDivide, [left, right]) => {
-                divide_numerics(&left.to_array(args.number_rows)?, &right.to_array(args.number_rows)?)?
-            }
             (operation, [left, right]) => integer(operation, left, right)?,
             _ => return internal_err!("{} with {} arguments", self.name(), args.args.len()),
         };
@@ -218,7 +203,7 @@ fn floats(operation: Operation, left: &ColumnarValue, right: &ColumnarValue, row
     Ok(result)
 }
 
-/// Refuses infinities that come of finite numbers, and zeros that come of others.
+/// Refuses an infinite result of finite numbers, and a zero that results from other numbers by underflow.
 fn check_floats<T: ArrowPrimitiveType>(
     operation: Operation,
     result: &ArrayRef,
@@ -242,7 +227,7 @@ where
         if value.is_infinite() && a.is_finite() && b.is_finite() {
             return exec_err!("value out of range: overflow");
         }
-        // An infinite divisor makes a true zero.
+        // An infinite divisor gives an exact zero.
         if scales && value == 0.0 && a != 0.0 && (operation == Operation::FloatDivide || b != 0.0) && !b.is_infinite() {
             return exec_err!("value out of range: underflow");
         }
@@ -250,7 +235,28 @@ where
     Ok(())
 }
 
-fn doubles(values: &ArrayRef) -> Result<ArrayRef> {
+/// The nearest doubles of numerics without limits, found by parsing their text.
+fn doubles_of_unlimited(values: &LargeBinaryArray) -> Result<ArrayRef> {
+    let double = |bytes: &[u8]| {
+        let mut text = Vec::new();
+        write_text(bytes, &mut text);
+        let text = String::from_utf8_lossy(&text);
+        match text.parse::<f64>() {
+            Ok(double) if double.is_infinite() && !text.ends_with("Infinity") => {
+                exec_err!("\"{text}\" is out of range for type double precision")
+            }
+            Ok(double) => Ok(double),
+            Err(_) => internal_err!("bytes that are no numeric"),
+        }
+    };
+    Ok(Arc::new(values.iter().map(|value| value.map(double).transpose()).collect::<Result<Float64Array>>()?))
+}
+
+/// The nearest doubles of numerics.
+pub(crate) fn doubles(values: &ArrayRef) -> Result<ArrayRef> {
+    if let Some(values) = values.as_binary_opt::<i64>() {
+        return doubles_of_unlimited(values);
+    }
     let Some(values) = values.as_primitive_opt::<Decimal128Type>() else {
         return internal_err!("numeric_to_double of {}", values.data_type());
     };
@@ -271,21 +277,21 @@ fn reals(values: &ArrayRef) -> Result<ArrayRef> {
     Ok(Arc::new(reals))
 }
 
-/// The double that is nearest to `value` x 10^-`scale`, as if its digits had been read.
+/// The double nearest to `value` x 10^-`scale`, the same as from parsing its digits.
 #[must_use]
 pub fn decimal_to_double(value: i128, scale: i8) -> f64 {
-    /// Up to here doubles are all integers, and powers of ten exact.
+    /// Up to these limits, every integer and every power of ten is exact as a double.
     const INTEGER_MAX: u128 = 1 << 53;
     const POWER_MAX: i8 = 22;
     if value.unsigned_abs() <= INTEGER_MAX && (0..=POWER_MAX).contains(&scale) {
-        // Of two exact numbers the quotient is rounded once.
+        // The quotient of two exact numbers is rounded only once.
         return value as f64 / 10_f64.powi(scale.into());
     }
     format!("{value}e{}", -i32::from(scale)).parse().unwrap_or(f64::NAN)
 }
 
 fn divide_floats(left: &ColumnarValue, right: &ColumnarValue, rows: usize) -> Result<ArrayRef> {
-    // A constant divisor is looked at once.
+    // A constant divisor needs to be checked only once.
     let may_be_zero = match right {
         ColumnarValue::Scalar(ScalarValue::Float64(divisor)) => *divisor == Some(0.0),
         ColumnarValue::Scalar(ScalarValue::Float32(divisor)) => *divisor == Some(0.0),
@@ -307,7 +313,7 @@ fn check_divisors<T: ArrowPrimitiveType>(left: &ArrayRef, right: &ArrayRef) -> R
 where
     T::Native: Into<f64>,
 {
-    // What is NULL on either side gives NULL, whatever the other side is; NaN stays NaN.
+    // A NULL on either side gives NULL, even for a divisor of zero. A dividend of NaN gives NaN.
     let nulls = NullBuffer::union(left.nulls(), right.nulls());
     let valid = |row: usize| nulls.as_ref().is_none_or(|nulls| nulls.is_valid(row));
     let (left, right) = (left.as_primitive::<T>().values(), right.as_primitive::<T>().values());
@@ -316,47 +322,6 @@ where
         divisor == 0.0 && !dividend.is_nan() && valid(row)
     };
     if right.iter().enumerate().any(is_zero) { exec_err!("division by zero") } else { Ok(()) }
-}
-
-fn divide_numerics(left: &ArrayRef, right: &ArrayRef) -> Result<ArrayRef> {
-    let (Some(left), Some(right)) =
-        (left.as_primitive_opt::<Decimal128Type>(), right.as_primitive_opt::<Decimal128Type>())
-    else {
-        return internal_err!("numeric division of other types");
-    };
-    // (a x 10^-l) / (b x 10^-r) = (a x 10^(q + r - l) / b) x 10^-q
-    let shift = i32::from(QUOTIENT_SCALE) + i32::from(right.scale()) - i32::from(left.scale());
-    let power = |exponent: i32| i256::from_i128(10).wrapping_pow(exponent.unsigned_abs());
-    let (up, down) = if shift >= 0 { (power(shift), i256::ONE) } else { (i256::ONE, power(shift)) };
-    let quotient = |(a, b): (Option<i128>, Option<i128>)| -> Result<Option<i128>> {
-        let (Some(a), Some(b)) = (a, b) else { return Ok(None) };
-        if b == 0 {
-            return exec_err!("division by zero");
-        }
-        let dividend = i256::from_i128(a).checked_mul(up).ok_or_else(overflow)?;
-        let divisor = i256::from_i128(b).checked_mul(down).ok_or_else(overflow)?;
-        half_away(dividend, divisor).map(Some)
-    };
-    let values: Vec<_> = left.iter().zip(right.iter()).map(quotient).collect::<Result<_>>()?;
-    Ok(Arc::new(Decimal128Array::from(values).with_precision_and_scale(QUOTIENT_PRECISION, QUOTIENT_SCALE)?))
-}
-
-fn overflow() -> DataFusionError {
-    DataFusionError::Execution("numeric value out of range".to_owned())
-}
-
-/// Rounded to the nearest, of two the one further from zero.
-fn half_away(dividend: i256, divisor: i256) -> Result<i128> {
-    let quotient = dividend.checked_div(divisor).ok_or_else(overflow)?;
-    let rest = dividend.checked_rem(divisor).ok_or_else(overflow)?;
-    let twice = rest.wrapping_abs().checked_mul(i256::from_i128(2)).ok_or_else(overflow)?;
-    let away = if twice >= divisor.wrapping_abs() {
-        if (dividend < i256::ZERO) == (divisor < i256::ZERO) { i256::ONE } else { i256::MINUS_ONE }
-    } else {
-        i256::ZERO
-    };
-    let rounded = quotient.checked_add(away).and_then(i256::to_i128).ok_or_else(overflow)?;
-    if rounded.unsigned_abs() >= 10_u128.pow(QUOTIENT_PRECISION.into()) { Err(overflow()) } else { Ok(rounded) }
 }
 
 fn round(values: &ArrayRef) -> Result<ArrayRef> {
@@ -376,6 +341,7 @@ fn round(values: &ArrayRef) -> Result<ArrayRef> {
 #[cfg(test)]
 mod tests {
     use arrow::datatypes::Field;
+    use datafusion::common::DataFusionError;
     use datafusion::common::config::ConfigOptions;
 
     use super::*;
@@ -447,17 +413,6 @@ mod tests {
         );
         assert_eq!(decimal_to_double(-5, 38), -5e-38);
         assert_eq!(call(&numeric_to_double(), vec![decimal(25, 1)]).unwrap(), ScalarValue::Float64(Some(2.5)));
-    }
-
-    #[test]
-    fn quotients_of_numerics_have_sixteen_digits() {
-        let quotient = |a, b| call(&numeric_divide(), vec![a, b]);
-        let of = |value| ScalarValue::Decimal128(Some(value), QUOTIENT_PRECISION, QUOTIENT_SCALE);
-        assert_eq!(quotient(decimal(1, 0), decimal(3, 0)).unwrap(), of(3_333_333_333_333_333));
-        assert_eq!(quotient(decimal(-2, 0), decimal(3, 0)).unwrap(), of(-6_666_666_666_666_667));
-        assert_eq!(quotient(decimal(5, 1), decimal(25, 2)).unwrap(), of(20_000_000_000_000_000));
-        assert!(quotient(decimal(1, 0), decimal(0, 3)).is_err());
-        assert!(quotient(decimal(i128::MAX / 2, 0), decimal(1, 16)).is_err());
     }
 
     #[test]

@@ -1,19 +1,20 @@
-//! `array_length`, `array_upper`, `array_lower` and `cardinality` with PostgreSQL's type, integer, and its NULL for the
-//! length of an empty array.
+//! `array_length`, `array_upper`, `array_lower` and `cardinality` with PostgreSQL's result type, integer, and with NULL
+//! for the length of an empty array. Also `array_dims`.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int32Array};
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, StringArray};
 use arrow::datatypes::{DataType, Int64Type};
 use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 
+use crate::form::{Form, Kind as Type, functions as of_forms};
 use crate::made::column_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {
     Length,
-    /// The same: arrays begin with 1.
+    /// The same as the length, since arrays begin at 1.
     Upper,
     Lower,
     Cardinality,
@@ -25,14 +26,24 @@ struct ArrayFunction {
     signature: Signature,
 }
 
-/// All of them.
+/// All functions of this module.
 #[must_use]
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     let function = |kind| {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(ScalarUDF::from(ArrayFunction { kind, signature }))
     };
-    [Kind::Length, Kind::Upper, Kind::Lower, Kind::Cardinality].into_iter().map(function).collect()
+    static DIMENSIONS: &[Form] = &[Form::new(&[Type::Array], Type::Text, dimensions)];
+    let mut functions: Vec<_> =
+        [Kind::Length, Kind::Upper, Kind::Lower, Kind::Cardinality].into_iter().map(function).collect();
+    functions.extend(of_forms(&[("array_dims", DIMENSIONS)]));
+    functions
+}
+
+/// The dimensions as text, such as `[1:3]`.
+fn dimensions(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let one = |length: Option<i32>| length.filter(|length| *length > 0).map(|length| format!("[1:{length}]"));
+    Ok(Arc::new(lengths(&columns[0]).map(one).collect::<StringArray>()))
 }
 
 impl ScalarUDFImpl for ArrayFunction {
@@ -76,7 +87,7 @@ impl ScalarUDFImpl for ArrayFunction {
             (_, [array, dimension]) => {
                 let (arrays, dimensions) = (column_of(array, rows)?, dimension.to_array(rows)?);
                 let dimensions = dimensions.as_primitive::<Int64Type>().iter();
-                // Arrays have one dimension; an empty one has none.
+                // Arrays have one dimension; an empty array has none.
                 let is_lower = self.kind == Kind::Lower;
                 let first = |(length, dimension): (Option<i32>, Option<i64>)| {
                     let length = length.filter(|length| dimension == Some(1) && *length > 0);

@@ -1,5 +1,5 @@
-//! DataFusion's functions that chain arrays, with a bound on what they make: an array that stands in every row of a batch,
-//! or that is chained with itself again and again, would soon be larger than all memory.
+//! DataFusion's functions that concatenate arrays, with a limit on the size of their results. An array that is repeated
+//! for every row of a batch, or is concatenated with itself again and again, would soon exceed the memory.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ use datafusion::logical_expr::{
 
 use crate::made::check_bytes;
 
-/// Whether a function of DataFusion's is to be called with a bound.
+/// Whether a function of DataFusion is called with this limit.
 #[must_use]
 pub fn is_bounded(name: &str) -> bool {
     ["array_append", "array_concat", "array_prepend"].contains(&name)
@@ -59,7 +59,7 @@ impl ScalarUDFImpl for Bounded {
             ColumnarValue::Array(array) => array.get_array_memory_size(),
             ColumnarValue::Scalar(value) => value.size().saturating_mul(args.number_rows),
         };
-        // As long as all that it is made of.
+        // The result is at most as large as all arguments together.
         check_bytes(args.args.iter().map(bytes).fold(0, usize::saturating_add), args.number_rows)?;
         self.inner.inner().invoke_with_args(args)
     }

@@ -1,4 +1,4 @@
-//! Bucket arithmetic over timestamps: widths of days and time from an origin, or of months by the calendar.
+//! Arithmetic for buckets of timestamps. Their widths are days and time from an origin, or calendar months.
 
 use arrow::datatypes::IntervalMonthDayNano;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime};
@@ -8,17 +8,17 @@ use meridian_proto::time::{BUCKET_ORIGIN_US, US_PER_DAY, bucket_start};
 
 use crate::zone::Zone;
 
-/// Julian day 0, 4714-11-24 BC: where PostgreSQL's timestamps begin.
+/// Julian day 0, 4714-11-24 BC, the earliest day of PostgreSQL's timestamps.
 const TIMESTAMP_MIN_US: i64 = -2_440_588 * US_PER_DAY;
 
-/// How a timestamp finds its bucket.
+/// The arguments that determine the bucket of a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Buckets {
     pub width: Width,
-    /// Local time, where there is a zone.
+    /// Origin of the buckets, in local time if there is a zone.
     pub origin_us: Option<i64>,
     pub offset: Option<IntervalMonthDayNano>,
-    /// Buckets are cut on this zone's clocks.
+    /// Time zone whose local time determines the buckets.
     pub zone: Option<Zone>,
 }
 
@@ -29,7 +29,7 @@ pub(crate) enum Width {
 }
 
 impl Width {
-    /// Refuses what TimescaleDB refuses: months mixed with days or time, and widths that are not positive.
+    /// Refuses the same widths as TimescaleDB: months combined with days or time, and widths that are not positive.
     pub(crate) fn try_new(interval: IntervalMonthDayNano) -> Result<Self> {
         if interval.months != 0 {
             if interval.days != 0 || interval.nanoseconds != 0 {
@@ -47,7 +47,7 @@ impl Width {
 }
 
 impl Buckets {
-    /// Start of the bucket that holds `time_us`. Infinities are their own buckets.
+    /// Start of the bucket that contains `time_us`. Each infinity is a bucket of its own.
     pub(crate) fn start(&self, time_us: i64) -> Result<i64> {
         if time_us == i64::MIN || time_us == i64::MAX {
             return Ok(time_us);
@@ -94,9 +94,9 @@ pub(crate) fn negate(interval: IntervalMonthDayNano) -> Option<IntervalMonthDayN
     })
 }
 
-/// Months first, then days and time, as PostgreSQL adds them: the day of a month that is too short is its last.
-/// Infinities stay; `None`: out of range.
-pub(crate) fn add_interval(time_us: i64, interval: IntervalMonthDayNano) -> Option<i64> {
+/// Adds months first, then days and time, as PostgreSQL does. If the resulting month is too short for the day, its last
+/// day is used. Infinities stay; `None` if the result is out of range.
+pub fn add_interval(time_us: i64, interval: IntervalMonthDayNano) -> Option<i64> {
     if time_us == i64::MIN || time_us == i64::MAX {
         return Some(time_us);
     }
@@ -111,7 +111,7 @@ pub(crate) fn add_interval(time_us: i64, interval: IntervalMonthDayNano) -> Opti
     moved.checked_add(interval_us(interval)?).filter(|us| *us >= TIMESTAMP_MIN_US && *us != i64::MAX)
 }
 
-/// Only the month of the origin counts; without one it is January 2000.
+/// Start of a bucket of months. Only the month of the origin counts; the default is January 2000.
 fn month_start(time_us: i64, months: i32, origin_us: Option<i64>) -> Option<i64> {
     let month_number = |us: i64| {
         let date = DateTime::from_timestamp_micros(us)?.date_naive();

@@ -1,4 +1,5 @@
-//! `encode` and `decode`: bytes as hex, base64 or escaped text, as encode.c of PostgreSQL has them; `octet_length` of both.
+//! `encode` and `decode`: bytes as hex, base64 or escaped text, as in PostgreSQL's encode.c. Also `octet_length` of
+//! texts and bytes.
 
 use std::sync::Arc;
 
@@ -11,7 +12,7 @@ use crate::made::column_of;
 
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 const HEX: &[u8; 16] = b"0123456789abcdef";
-/// Characters of a line of base64.
+/// Characters in a line of base64.
 const LINE: usize = 76;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -34,7 +35,7 @@ struct ByteFunction {
     signature: Signature,
 }
 
-/// All of them.
+/// All functions of this module.
 #[must_use]
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     let function = |kind| {
@@ -49,7 +50,7 @@ fn is_text(data_type: &DataType) -> bool {
 }
 
 fn is_bytes(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::Binary | DataType::LargeBinary | DataType::BinaryView)
+    matches!(data_type, DataType::Binary | DataType::BinaryView)
 }
 
 impl ScalarUDFImpl for ByteFunction {
@@ -118,7 +119,7 @@ impl ScalarUDFImpl for ByteFunction {
 }
 
 fn lengths(values: impl Iterator<Item = Option<usize>>) -> ArrayRef {
-    // A value of an array with 32-bit offsets is no longer than they tell.
+    // An array has 32-bit offsets, so the length of a value fits an i32.
     Arc::new(values.map(|length| length.map(|length| length as i32)).collect::<Int32Array>())
 }
 
@@ -268,7 +269,7 @@ mod tests {
         assert_eq!(encode(b"\x00\xff", "hex").unwrap(), "00ff");
         assert_eq!(encode(b"\x00\xff", "base64").unwrap(), "AP8=");
         assert_eq!(encode(b"\x00\xffa\\", "escape").unwrap(), "\\000\\377a\\\\");
-        // A line has 76 characters, and the last one no end.
+        // A line has 76 characters, and there is no newline after the last one.
         let lines = encode(&[0; 57 * 2], "base64").unwrap();
         assert_eq!(lines.split('\n').map(str::len).collect::<Vec<_>>(), [76, 76]);
         assert_eq!(decode(" 00 FF\n", "hex").unwrap(), b"\x00\xff");

@@ -1,5 +1,5 @@
-//! Dates with days, sums of intervals, and `date_bin`. They stay within what PostgreSQL's types hold; infinite dates stay
-//! infinite.
+//! Sums of dates and days, sums of intervals, and `date_bin`. Results outside the range of PostgreSQL's types are
+//! refused. Infinite dates stay infinite.
 
 use std::sync::Arc;
 
@@ -17,7 +17,7 @@ use meridian_proto::time::{US_PER_DAY, bucket_start};
 use crate::bucket::{negate, out_of_range};
 use crate::form::{Form, Kind, functions as of_forms};
 
-/// 4714-11-24 BC to 5874897-12-31.
+/// Range of a date, 4714-11-24 BC to 5874897-12-31, in days since 1970-01-01.
 const DAYS: std::ops::RangeInclusive<i64> = -2_440_588..=2_145_042_905;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
@@ -86,7 +86,8 @@ fn sums(columns: &[ArrayRef], signed: fn(IntervalMonthDayNano) -> Option<Interva
     Ok(Arc::new(sums))
 }
 
-fn sum(left: IntervalMonthDayNano, right: IntervalMonthDayNano) -> Option<IntervalMonthDayNano> {
+/// The sum of two intervals; `None` if it is out of range.
+pub(crate) fn sum(left: IntervalMonthDayNano, right: IntervalMonthDayNano) -> Option<IntervalMonthDayNano> {
     Some(IntervalMonthDayNano {
         months: left.months.checked_add(right.months)?,
         days: left.days.checked_add(right.days)?,
@@ -108,7 +109,7 @@ fn bins(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(bins.with_timezone_opt(zone.clone())))
 }
 
-/// Start of the bin of so wide ones from `origin_us` on that holds a time.
+/// Start of the bin that contains a time. Bins have the width `stride` and are aligned to `origin_us`.
 fn bin(stride: IntervalMonthDayNano, time_us: i64, origin_us: i64) -> Result<i64> {
     let is_infinite = |us: i64| us == i64::MIN || us == i64::MAX;
     if is_infinite(time_us) {

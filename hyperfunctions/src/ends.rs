@@ -1,7 +1,7 @@
 //! `first(value, time)` and `last(value, time)`: the value of the row with the least or greatest time. Rows whose time
-//! is NULL do not count; a NULL value does. Of equal times, the row that came first stays.
+//! is NULL are ignored; a NULL value counts. Among rows with equal times, the first one that was read wins.
 //!
-//! The partial state is (value, time), and states merge by the rule by which rows do.
+//! The partial state is (value, time). States are merged by the same rule as rows.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -28,7 +28,7 @@ enum End {
 }
 
 impl End {
-    /// Whether a row whose time compares like this to the current one takes its place.
+    /// Whether a row replaces the current one, given how its time compares.
     fn replaces(self, candidate_to_current: Ordering) -> bool {
         candidate_to_current == if self == Self::First { Ordering::Less } else { Ordering::Greater }
     }
@@ -63,7 +63,7 @@ impl AggregateUDFImpl for EndValue {
         }
     }
 
-    /// Keeps the value's metadata, which tells its SQL type.
+    /// Keeps the metadata of the value's field, which has its SQL type.
     fn return_field(&self, arg_fields: &[FieldRef]) -> Result<FieldRef> {
         let [value, _] = arg_fields else {
             return plan_err!("{} takes a value and a time", self.name());
@@ -116,12 +116,12 @@ impl AggregateUDFImpl for EndValue {
 fn argument_types(args: &AccumulatorArgs) -> Result<(DataType, DataType)> {
     match args.expr_fields {
         [value, time] => Ok((value.data_type().clone(), time.data_type().clone())),
-        // A final aggregate is made over the state's columns, with the same arguments.
+        // The final aggregate reads the state's columns, but is created with the same two arguments.
         _ => internal_err!("{} without its two arguments", args.name),
     }
 }
 
-/// Types that compare like the i64 they are cast to.
+/// Types whose values compare like their i64.
 fn is_integer_like(time_type: &DataType) -> bool {
     matches!(
         time_type,
@@ -150,17 +150,17 @@ fn from_integers(times: Int64Array, time_type: &DataType) -> Result<ArrayRef> {
     })
 }
 
-/// The end of one group.
+/// The first or last value of a single group.
 #[derive(Debug)]
 struct EndAccumulator {
     end: End,
     value: ScalarValue,
-    /// NULL: no row yet.
+    /// Time of the current row; NULL before the first one.
     time: ScalarValue,
 }
 
 impl EndAccumulator {
-    /// The row of a batch that stands first or last.
+    /// The first or last row of a batch by time.
     fn winner(&self, times: &ArrayRef) -> Result<Option<usize>> {
         let compare = make_comparator(times, times, SortOptions::default())?;
         let rows = (0..times.len()).filter(|row| times.is_valid(*row));
@@ -206,16 +206,17 @@ impl Accumulator for EndAccumulator {
 
 const NO_ROW: u32 = u32::MAX;
 
-/// The ends of many groups. A batch first finds each group's winner by time alone; only winners' values are copied.
+/// The first or last values of many groups. For each batch, the winner of each group is first found by time alone. Only
+/// the winners' values are copied.
 struct GroupsEnd {
     end: End,
     value_type: DataType,
     time_type: DataType,
     no_value: ScalarValue,
-    /// `None`: no row yet.
+    /// Time of each group's current row; `None` before the first one.
     times: Vec<Option<i64>>,
     values: Vec<ScalarValue>,
-    /// Row of the current batch by group; all [`NO_ROW`] between batches.
+    /// Each group's winning row in the current batch. All are [`NO_ROW`] between batches.
     winners: Vec<u32>,
     touched: Vec<usize>,
 }
@@ -297,7 +298,7 @@ impl GroupsAccumulator for GroupsEnd {
     fn convert_to_state(&self, values: &[ArrayRef], filter: Option<&BooleanArray>) -> Result<Vec<ArrayRef>> {
         let [values, times] = values else { return internal_err!("two columns expected") };
         let times = match filter {
-            // A row without a time does not count.
+            // Rows that the filter excludes get a NULL time, and so are ignored.
             Some(filter) => {
                 let passes = filter.values()
                     & &filter.nulls().map_or_else(

@@ -1,5 +1,5 @@
-//! `max` and `min` of floats in groups. NaN is the greatest value, as it is in an order; DataFusion keeps whichever of it and
-//! a number comes last. All else is DataFusion's.
+//! `max` and `min` of floats in groups. NaN is the greatest value, as in sort orders. DataFusion's own version keeps
+//! NaN or a number, depending on which comes last. All other types are left to DataFusion.
 
 use std::cmp::Ordering;
 
@@ -19,14 +19,14 @@ pub(crate) struct Max(min_max::Max);
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Min(min_max::Min);
 
-/// Floats as PostgreSQL orders them: every NaN is one value, the greatest.
+/// Compares floats as PostgreSQL does: all NaNs are equal, and greater than any number.
 fn compare<F: PartialOrd>(a: F, b: F) -> Ordering {
-    // Nothing but NaN has no order to itself.
+    // Only NaN cannot be compared with itself.
     let is_nan = |value: &F| value.partial_cmp(value).is_none();
     a.partial_cmp(&b).unwrap_or_else(|| is_nan(&a).cmp(&is_nan(&b)))
 }
 
-/// Keeps the value that is `wanted` beside the one before; groups begin with `start`.
+/// An accumulator that replaces its value by each one that compares as `wanted`. Groups begin with `start`.
 fn extremes<T>(data_type: &DataType, start: T::Native, wanted: Ordering) -> Box<dyn GroupsAccumulator>
 where
     T: ArrowPrimitiveType + Send,

@@ -1,20 +1,34 @@
-//! What evaluating an expression fails with, in PostgreSQL's words: SQLSTATE and message. Our own functions say
-//! PostgreSQL's messages, by which the SQLSTATE is found here; what Arrow's kernels and the `regex` crate say is put into
-//! those words. Gateways and data nodes both tell clients of it.
+//! Translates errors of expressions into PostgreSQL's: SQLSTATE and message. Our own functions already use PostgreSQL's
+//! messages, and the SQLSTATE is looked up here by the message. Errors of Arrow's kernels and of the `regex` crate are
+//! translated. Gateways and data nodes both report errors in this form.
 
 use std::error::Error;
+use std::fmt;
 
 use arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 
-/// A user's mistake, or a limit that was reached.
+/// An error that a user can cause: a mistake, or an exceeded limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
     pub sqlstate: &'static str,
     pub message: String,
 }
 
-/// The failure of an evaluation; `None`: it is none that users can bring about.
+impl fmt::Display for Failure {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.message)
+    }
+}
+
+impl Error for Failure {}
+
+/// An error with an explicit SQLSTATE. It needs no entry in [`STATES`].
+pub(crate) fn refusal(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
+    DataFusionError::External(Box::new(failure(sqlstate, message)))
+}
+
+/// The failure behind an error. `None` for errors that users cannot cause.
 #[must_use]
 pub fn failure_of(error: &DataFusionError) -> Option<Failure> {
     match error {
@@ -27,20 +41,23 @@ pub fn failure_of(error: &DataFusionError) -> Option<Failure> {
     }
 }
 
-/// The same of an error that is wrapped.
+/// The failure behind an error of any type.
 #[must_use]
 pub fn of_any(error: &(dyn Error + Send + Sync + 'static)) -> Option<Failure> {
+    if let Some(failure) = error.downcast_ref::<Failure>() {
+        return Some(failure.clone());
+    }
     if let Some(inner) = error.downcast_ref::<DataFusionError>() {
         return failure_of(inner);
     }
     if let Some(inner) = error.downcast_ref::<ArrowError>() {
         return of_arrow(inner);
     }
-    // DataFusion's simplifier asks the parser of patterns by itself.
+    // DataFusion's simplifier calls the pattern parser directly, so its error comes without a wrapper.
     of_pattern(&error.to_string())
 }
 
-/// The same of Arrow's errors.
+/// The failure behind one of Arrow's errors.
 #[must_use]
 pub fn of_arrow(error: &ArrowError) -> Option<Failure> {
     match error {
@@ -60,7 +77,7 @@ fn failure(sqlstate: &'static str, message: impl Into<String>) -> Failure {
     Failure { sqlstate, message: message.into() }
 }
 
-/// Where the words stand in a message.
+/// Text to look for in a message, and where it must be.
 enum Words {
     Whole(&'static str),
     Start(&'static str),
@@ -70,7 +87,7 @@ enum Words {
 
 use Words::{End, Start, Whole, Within};
 
-/// The first that fits counts.
+/// SQLSTATEs by message. The first match counts.
 const STATES: &[(Words, &str)] = &[
     // Times
     (Whole("timestamp out of range"), "22008"),
@@ -99,6 +116,8 @@ const STATES: &[(Words, &str)] = &[
     (Start("operand, lower bound, and upper bound"), "2201G"),
     (Whole("factorial of a negative number is undefined"), "22003"),
     (Whole("cannot take square root of a negative number"), "2201F"),
+    (Whole("value overflows numeric format"), "22003"),
+    (End("is out of range for type double precision"), "22003"),
     (Whole("zero raised to a negative power is undefined"), "2201F"),
     (Start("a negative number raised to a non-integer power"), "2201F"),
     (Start("cannot take logarithm of "), "2201E"),
@@ -127,7 +146,7 @@ const STATES: &[(Words, &str)] = &[
     (Start("unrecognized encoding"), "22023"),
 ];
 
-/// By the words of a function, or of what a library says.
+/// The failure for a message of our functions or of a library.
 #[must_use]
 pub fn of_words(message: &str) -> Option<Failure> {
     let line = first_line(message);
@@ -162,14 +181,14 @@ fn of_library(line: &str) -> Option<Failure> {
     if lower.contains("overflow") {
         return Some(overflow(line));
     }
-    // A call that DataFusion's function cannot have been meant for.
+    // The call does not match any of the types that DataFusion's function accepts.
     if CALLS_REFUSED.iter().any(|words| line.contains(words)) {
         return Some(failure("42883", line));
     }
     ARGUMENTS_REFUSED.iter().any(|words| line.contains(words)).then(|| failure("22023", line))
 }
 
-/// What DataFusion's functions say to arguments of types that they do not take,
+/// Parts of DataFusion's errors about arguments of a wrong type.
 const CALLS_REFUSED: [&str; 6] = [
     "does not support type",
     "expects list",
@@ -178,7 +197,7 @@ const CALLS_REFUSED: [&str; 6] = [
     "Cannot access field at argument",
     "Unsupported data type",
 ];
-/// and to values that they do not take.
+/// Parts of DataFusion's errors about arguments with an invalid value.
 const ARGUMENTS_REFUSED: [&str; 7] = [
     " requires ",
     " must be ",
@@ -189,7 +208,8 @@ const ARGUMENTS_REFUSED: [&str; 7] = [
     "Unsupported type '",
 ];
 
-/// What the `regex` crate says, the last line of it telling what is wrong, and PostgreSQL's words for that.
+/// Messages of the `regex` crate, and PostgreSQL's messages for the same errors. The last line of the crate's message
+/// has the reason.
 const PATTERNS: &[(&str, &str)] = &[
     ("unclosed character class", "brackets [] not balanced"),
     ("unclosed group", "parentheses () not balanced"),
@@ -205,11 +225,12 @@ const PATTERNS: &[(&str, &str)] = &[
     ("exceeds size limit", "regular expression is too complex"),
 ];
 
-/// Patterns of PostgreSQL's that the `regex` crate does not match.
+/// Features of PostgreSQL's patterns that the `regex` crate does not support.
 const PATTERNS_REFUSED: [&str; 2] = ["backreferences are not supported", "look-around"];
 
-/// What the `regex` crate has against a pattern.
-fn of_pattern(message: &str) -> Option<Failure> {
+/// The failure for an error of the `regex` crate. `None` if the message is about something else.
+#[must_use]
+pub fn of_pattern(message: &str) -> Option<Failure> {
     let lower = message.to_ascii_lowercase();
     let is_pattern = ["regex parse error", "regular expression did not compile", "compiled regex exceeds"];
     if !is_pattern.iter().any(|words| lower.contains(words)) {
@@ -225,7 +246,7 @@ fn of_pattern(message: &str) -> Option<Failure> {
     Some(failure("2201B", format!("invalid regular expression: {reason}")))
 }
 
-/// The words of the `regex` crate's refusal of a pattern as PostgreSQL's.
+/// An error of the `regex` crate with PostgreSQL's message.
 pub(crate) fn pattern_refusal(error: &regex::Error) -> DataFusionError {
     let message = match error {
         regex::Error::CompiledTooBig(_) => "invalid regular expression: regular expression is too complex".to_owned(),
@@ -245,8 +266,8 @@ fn numeric_overflow() -> Failure {
     failure("22003", "numeric field overflow")
 }
 
-/// DataFusion names the type: `Int32Array overflow on abs(-2147483648)`. Arrow names the operands: `Overflow happened on:
-/// 2147483647 + 1`; their size tells the type.
+/// The failure for an integer overflow. DataFusion names the type: `Int32Array overflow on abs(-2147483648)`. Arrow
+/// names only the operands: `Overflow happened on: 2147483647 + 1`. The type is then guessed from their size.
 fn overflow(message: &str) -> Failure {
     let named = pg_type(message.split(' ').next().unwrap_or_default().trim_end_matches("Array"));
     if matches!(named, "smallint" | "integer" | "bigint") {
@@ -307,7 +328,7 @@ fn invalid_text(target: &str, value: &str) -> Failure {
     failure(state, format!("invalid input syntax for type {target}: \"{value}\""))
 }
 
-/// Arrow's type names, as they stand in messages, by PostgreSQL's.
+/// PostgreSQL's name for a type that a message names as in Arrow.
 #[must_use]
 pub fn pg_type(arrow: &str) -> &str {
     let arrow = arrow.trim();
@@ -334,14 +355,14 @@ pub fn pg_type(arrow: &str) -> &str {
     }
 }
 
-/// What stands between two other texts.
+/// The text between two others.
 #[must_use]
 pub fn between<'a>(text: &'a str, before: &str, after: &str) -> Option<&'a str> {
     let rest = text.split_once(before)?.1;
     rest.split_once(after).map(|(found, _)| found)
 }
 
-/// The first line of a library's message, without the library's own beginning and full stop.
+/// The first line of a library's message, without the library's prefix and the full stop.
 #[must_use]
 pub fn first_line(message: &str) -> &str {
     let mut line = message.lines().next().unwrap_or_default();

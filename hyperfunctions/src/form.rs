@@ -1,16 +1,17 @@
-//! Functions as tables of their forms: what arguments each takes, what it gives and how. PostgreSQL's overloading: the
-//! first form that fits is taken; texts, which may be literals without a type, stand for times only when no form fits
-//! them as they are.
+//! Defines functions as tables of their forms. A form lists the types of the arguments, the type of the result, and the
+//! implementation. Overloads are chosen as in PostgreSQL: the first form that fits is taken. Texts, which may be
+//! literals without a type, are accepted as times only if no form fits them as texts.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
-use arrow::datatypes::{DataType, Field, IntervalUnit, TimeUnit};
+use arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit, TimeUnit};
 use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::{
-    ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
+use meridian_proto::SqlType;
 
 use crate::made::{check_spread, column_of};
 
@@ -21,11 +22,20 @@ pub(crate) enum Kind {
     Bool,
     Integer,
     BigInt,
+    Real,
     Double,
-    /// Decimals as they come; integers as decimals without digits behind the point.
+    /// Decimals of any precision. Integers are converted to decimals of scale 0.
     Numeric,
-    /// A numeric without digits behind the point, as a result.
+    /// A numeric of scale 0, as a result.
     Whole,
+    /// A numeric without limits.
+    Unlimited,
+    /// Integers, decimals and numerics without limits, unconverted.
+    Exact,
+    /// Like [`Self::Exact`], but without integers, which PostgreSQL converts to doubles.
+    Fractional,
+    /// The comparison keys of an array of numerics.
+    Keys,
     Date,
     Time,
     Timestamp,
@@ -34,6 +44,12 @@ pub(crate) enum Kind {
     Bytes,
     /// text[]
     Texts,
+    /// jsonb, kept as text in normal form. The planner converts arguments to it: see [`json_places`].
+    Jsonb,
+    /// jsonb[]
+    Jsonbs,
+    /// An array of text[], as a result.
+    Matches,
     /// An array of any type.
     Array,
     /// A value of any type.
@@ -42,10 +58,10 @@ pub(crate) enum Kind {
 
 pub(crate) struct Form {
     pub takes: &'static [Kind],
-    /// Whether the last argument may come more than once.
+    /// Whether the last argument may be repeated.
     pub repeats: bool,
     pub gives: Kind,
-    /// Columns of equal length in, one out.
+    /// The implementation. It gets columns of equal length and returns one of the same length.
     pub run: fn(&[ArrayRef]) -> Result<ArrayRef>,
 }
 
@@ -62,7 +78,7 @@ impl Form {
         Self { takes, repeats: true, gives, run }
     }
 
-    /// The types that arguments of these types are taken as.
+    /// The types to which arguments are converted for this form; `None` if the form does not fit.
     fn fit(&self, types: &[DataType], is_lenient: bool) -> Option<Vec<DataType>> {
         let is_count = if self.repeats { types.len() >= self.takes.len() } else { types.len() == self.takes.len() };
         if !is_count {
@@ -74,15 +90,18 @@ impl Form {
 }
 
 impl Kind {
-    /// The type itself; `None` of kinds that stand for several.
+    /// The Arrow type; `None` for kinds that cover several types.
     pub(crate) fn arrow(self) -> Option<DataType> {
         Some(match self {
             Self::Text => DataType::Utf8,
             Self::Bool => DataType::Boolean,
             Self::Integer => DataType::Int32,
             Self::BigInt => DataType::Int64,
+            Self::Real => DataType::Float32,
             Self::Double => DataType::Float64,
             Self::Whole => DataType::Decimal128(38, 0),
+            Self::Unlimited => DataType::LargeBinary,
+            Self::Keys => DataType::List(Arc::new(Field::new("item", DataType::Binary, true))),
             Self::Date => DataType::Date32,
             Self::Time => DataType::Time64(TimeUnit::Microsecond),
             Self::Timestamp => DataType::Timestamp(TimeUnit::Microsecond, None),
@@ -90,51 +109,79 @@ impl Kind {
             Self::Interval => DataType::Interval(IntervalUnit::MonthDayNano),
             Self::Bytes => DataType::Binary,
             Self::Texts => texts(),
-            Self::Numeric | Self::Array | Self::Any => return None,
+            Self::Matches => DataType::List(Arc::new(Field::new("item", texts(), true))),
+            Self::Jsonb | Self::Jsonbs => return self.sql_type().map(|sql_type| sql_type.arrow()),
+            Self::Numeric | Self::Exact | Self::Fractional | Self::Array | Self::Any => return None,
         })
     }
 
+    /// The SQL type of a result, if its Arrow type does not imply it.
+    fn sql_type(self) -> Option<SqlType> {
+        match self {
+            Self::Jsonb => Some(SqlType::Jsonb),
+            Self::Jsonbs => Some(SqlType::Array(Box::new(SqlType::Jsonb))),
+            _ => None,
+        }
+    }
+
     fn fit(self, data_type: &DataType, is_lenient: bool) -> Option<DataType> {
-        use DataType::{Binary, Date32, Date64, Decimal128, Decimal256, Interval, List, Timestamp, Utf8};
+        use DataType::{Binary, Date32, Date64, Decimal128, Decimal256, Interval, LargeBinary, List, Timestamp, Utf8};
         if data_type.is_null() {
             return Some(match self {
-                Self::Numeric => Decimal128(20, 0),
+                // PostgreSQL converts a literal without a type to a double here.
+                Self::Fractional => return None,
+                Self::Numeric | Self::Exact => Decimal128(20, 0),
                 Self::Array => texts(),
                 kind => kind.arrow().unwrap_or(Utf8),
             });
         }
         let fits = match self {
-            Self::Text => data_type.is_string(),
+            Self::Text | Self::Jsonb => data_type.is_string(),
             Self::Bool => *data_type == DataType::Boolean,
             Self::Integer => data_type.is_integer() && *data_type != DataType::Int64,
             Self::BigInt => data_type.is_integer(),
-            Self::Double => data_type.is_numeric(),
+            Self::Real => *data_type == DataType::Float32,
+            Self::Double => data_type.is_numeric() || *data_type == LargeBinary,
             Self::Numeric => match data_type {
                 Decimal128(..) | Decimal256(..) => return Some(data_type.clone()),
                 integer if integer.is_integer() => return Some(Decimal128(20, 0)),
                 _ => false,
             },
             Self::Whole => matches!(data_type, Decimal128(38, 0)),
+            Self::Unlimited => *data_type == LargeBinary,
+            Self::Exact => match data_type {
+                Decimal128(..) | Decimal256(..) | LargeBinary => return Some(data_type.clone()),
+                DataType::Int16 | DataType::Int32 | DataType::Int64 => return Some(data_type.clone()),
+                integer if integer.is_integer() => return Some(Decimal128(20, 0)),
+                _ => false,
+            },
+            Self::Fractional => match data_type {
+                Decimal128(..) | Decimal256(..) | LargeBinary => return Some(data_type.clone()),
+                _ => false,
+            },
+            Self::Keys => false,
             Self::Date => matches!(data_type, Date32 | Date64),
             Self::Time => matches!(data_type, DataType::Time32(_) | DataType::Time64(_)),
             Self::Timestamp => matches!(data_type, Timestamp(_, None)),
             Self::Timestamptz => matches!(data_type, Timestamp(_, Some(_))),
             Self::Interval => matches!(data_type, Interval(_) | DataType::Duration(_)),
-            Self::Bytes => matches!(data_type, Binary | DataType::LargeBinary | DataType::BinaryView),
-            Self::Texts => matches!(data_type, List(element) if element.data_type().is_string()),
+            Self::Bytes => matches!(data_type, Binary | DataType::BinaryView),
+            Self::Texts | Self::Jsonbs => matches!(data_type, List(element) if element.data_type().is_string()),
+            Self::Matches => return self.arrow().filter(|wanted| wanted == data_type),
             Self::Array => match data_type {
                 List(_) => return Some(data_type.clone()),
                 _ => false,
             },
             Self::Any => return Some(data_type.clone()),
         };
-        let is_time = matches!(self, Self::Date | Self::Timestamp | Self::Timestamptz | Self::Interval);
-        // A literal without a type becomes what is wanted, a date or timestamp what tells more.
+        let is_read = matches!(self, Self::Date | Self::Timestamp | Self::Timestamptz | Self::Interval | Self::Texts);
+        // The lenient attempt converts a literal without a type to the wanted type, and a date or timestamp to a more
+        // specific one.
         let leans = is_lenient
             && match data_type {
                 Date32 | Date64 => matches!(self, Self::Timestamp | Self::Timestamptz),
                 Timestamp(_, None) => self == Self::Timestamptz,
-                text => is_time && text.is_string(),
+                text => is_read && text.is_string(),
             };
         if fits || leans { self.arrow() } else { None }
     }
@@ -144,7 +191,7 @@ fn texts() -> DataType {
     DataType::List(Arc::new(Field::new("item", DataType::Utf8, true)))
 }
 
-/// A function of such forms.
+/// A function that is defined by its forms.
 #[derive(Debug)]
 struct Function {
     name: &'static str,
@@ -158,7 +205,7 @@ impl std::fmt::Debug for Form {
     }
 }
 
-// There is one function of each name.
+// Function names are unique.
 impl PartialEq for Function {
     fn eq(&self, other: &Self) -> bool {
         self.name == other.name
@@ -173,11 +220,12 @@ impl Hash for Function {
     }
 }
 
-/// Functions by their names.
+/// Creates functions from a table of names and forms.
 pub(crate) fn functions(table: &[(&'static str, &'static [Form])]) -> Vec<Arc<ScalarUDF>> {
     let function = |(name, forms): &(&'static str, &'static [Form])| {
         let signature = match forms.first().map(|form| form.takes) {
-            // DataFusion asks no function of its own for coercions when there are no arguments.
+            // For a call without arguments, DataFusion does not ask the function for coercions, so the signature must
+            // allow it.
             Some([]) => {
                 Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::UserDefined], Volatility::Immutable)
             }
@@ -220,6 +268,16 @@ impl ScalarUDFImpl for Function {
         }
     }
 
+    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
+        let types: Vec<_> = args.arg_fields.iter().map(|field| field.data_type().clone()).collect();
+        let data_type = self.return_type(&types)?;
+        let sql_type = self.form(&types).and_then(|(form, _)| form.gives.sql_type());
+        Ok(Arc::new(match sql_type {
+            Some(sql_type) => sql_type.field(self.name, true),
+            None => Field::new(self.name, data_type, true),
+        }))
+    }
+
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let rows = if whole { 1 } else { args.number_rows };
@@ -234,6 +292,30 @@ impl ScalarUDFImpl for Function {
         }
         Ok(ColumnarValue::Array(result))
     }
+}
+
+/// Positions of the arguments that `function` takes as jsonb, for a call with these types. DataFusion cannot
+/// distinguish jsonb from text, so the planner checks and converts them.
+#[must_use]
+pub fn json_places(function: &ScalarUDF, types: &[DataType]) -> Vec<usize> {
+    places(function, types, |kind, _| kind == Kind::Jsonb)
+}
+
+/// Positions at which the function takes a text[] and gets a text, which must be a literal.
+#[must_use]
+pub fn array_places(function: &ScalarUDF, types: &[DataType]) -> Vec<usize> {
+    places(function, types, |kind, data_type| kind == Kind::Texts && data_type.is_string())
+}
+
+fn places(function: &ScalarUDF, types: &[DataType], is_wanted: fn(Kind, &DataType) -> bool) -> Vec<usize> {
+    let form = function.inner().downcast_ref::<Function>().and_then(|function| function.form(types));
+    let Some((form, _)) = form else { return Vec::new() };
+    let kinds = form.takes.iter().chain(form.takes.last().into_iter().cycle());
+    (0..types.len())
+        .zip(kinds)
+        .filter(|(place, kind)| is_wanted(**kind, &types[*place]))
+        .map(|(place, _)| place)
+        .collect()
 }
 
 /// The texts of a column.

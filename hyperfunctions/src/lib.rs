@@ -1,6 +1,6 @@
-//! SQL functions as a DataFusion library that knows nothing of the cluster: what a gateway and a shard both evaluate,
-//! and must evaluate alike. Time-series functions under their TimescaleDB names, and PostgreSQL's arithmetic where
-//! DataFusion's differs.
+//! SQL functions as a DataFusion library, independent of the cluster. Gateways and shards both evaluate them and must
+//! get the same results. There are time-series functions under their TimescaleDB names, and PostgreSQL's functions and
+//! arithmetic where DataFusion's differ.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -10,27 +10,52 @@ pub mod zone;
 
 mod form;
 
-mod ages;
 pub mod arithmetic;
+
+pub mod numerics;
+
+mod numeric_sums;
+
+mod ages;
+mod array_parts;
 mod arrays;
 mod averages;
 pub mod bounded;
 mod bucket;
+mod bucket_range;
+mod byte_parts;
 mod bytes;
 mod dates;
+mod deviations;
+mod distinct_sums;
 mod ends;
 mod extremes;
+mod formatting;
+pub mod gaps;
+mod gathered;
+mod histogram;
+mod interval_sums;
+mod json;
 mod make;
+mod matches;
 mod mathematics;
 mod md5;
 pub mod modifiers;
+mod nulls;
 mod numbers;
+mod ordered_sets;
+mod overlaps;
 pub mod parts;
 mod patterns;
+mod points;
 mod quoting;
 mod rounding;
+mod sizes;
+mod sketches;
+mod statistics;
 mod strings;
 mod substrings;
+pub mod summaries;
 mod sums;
 mod templates;
 pub mod texts;
@@ -40,31 +65,49 @@ mod truncate;
 mod wide_sums;
 mod width_bucket;
 
+pub use bucket::add_interval;
+pub use bucket_range::BucketRange;
+pub use form::{array_places, json_places};
+
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 
-/// Functions of one row. Some take the place of DataFusion's of that name.
+pub use quoting::quote_identifier;
+
+/// All scalar functions. Some replace DataFusion's function of the same name.
 #[must_use]
 pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
     let mut functions = vec![Arc::new(ScalarUDF::from(time_bucket::TimeBucket::default()))];
     functions.extend(ages::functions());
     functions.extend(arithmetic::functions());
+    functions.extend(array_parts::functions());
     functions.extend(arrays::functions());
     functions.extend(bounded::functions());
+    functions.extend(byte_parts::functions());
     functions.extend(bytes::functions());
     functions.extend(dates::functions());
+    functions.extend(formatting::functions());
+    functions.extend(gaps::functions());
+    functions.extend(json::functions());
     functions.extend(make::functions());
+    functions.extend(matches::functions());
     functions.extend(mathematics::functions());
     functions.extend(modifiers::functions());
+    functions.extend(nulls::functions());
     functions.extend(numbers::functions());
+    functions.extend(numerics::functions());
+    functions.extend(overlaps::functions());
     functions.extend(parts::functions());
     functions.extend(patterns::functions());
     functions.extend(quoting::functions());
     functions.extend(rounding::functions());
+    functions.extend(sizes::functions());
+    functions.extend(sketches::functions());
     functions.extend(strings::functions());
     functions.extend(substrings::functions());
+    functions.extend(summaries::functions());
     functions.extend(templates::functions());
     functions.extend(texts::functions());
     functions.extend(times::functions());
@@ -73,7 +116,7 @@ pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
     functions
 }
 
-/// One of them by its name.
+/// The scalar function with this name.
 #[must_use]
 pub fn scalar_function(name: &str) -> Option<Arc<ScalarUDF>> {
     static BY_NAME: LazyLock<HashMap<String, Arc<ScalarUDF>>> = LazyLock::new(|| {
@@ -82,15 +125,23 @@ pub fn scalar_function(name: &str) -> Option<Arc<ScalarUDF>> {
     BY_NAME.get(name).map(Arc::clone)
 }
 
-/// Aggregates. `max`, `min`, `sum` and `avg` take the place of DataFusion's.
+/// All aggregates. Most of them replace DataFusion's aggregate of the same name.
 #[must_use]
 pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
-    vec![
+    let mut functions = vec![
         Arc::new(AggregateUDF::from(ends::EndValue::first())),
         Arc::new(AggregateUDF::from(ends::EndValue::last())),
         Arc::new(AggregateUDF::from(extremes::Max::default())),
         Arc::new(AggregateUDF::from(extremes::Min::default())),
         Arc::new(AggregateUDF::from(sums::Sum::default())),
         Arc::new(AggregateUDF::from(sums::Avg::default())),
-    ]
+        Arc::new(AggregateUDF::from(gathered::ArrayAgg::default())),
+    ];
+    functions.extend(deviations::functions());
+    functions.extend(histogram::functions());
+    functions.extend(ordered_sets::functions());
+    functions.extend(points::functions());
+    functions.extend(sketches::aggregates());
+    functions.extend(statistics::functions());
+    functions
 }

@@ -1,5 +1,5 @@
-//! Texts that functions make out of less. How many bytes of them live at a time, in all statements of the process, is
-//! bounded: `repeat('x', 1000000000)` is soon written, and would take the node down with all that others do there.
+//! Texts that functions build from smaller ones. The bytes of all such texts in the process are limited. Otherwise a
+//! short expression like `repeat('x', 1000000000)` could take down the node with all statements on it.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -10,28 +10,28 @@ use bytes::Bytes;
 use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err};
 use datafusion::logical_expr::ColumnarValue;
 
-/// PostgreSQL's longest value.
+/// Longest value in PostgreSQL.
 const VALUE_BYTES_MAX: usize = (1 << 30) - 1;
 const DEFAULT_BYTES_MAX: usize = 128 << 20;
-/// What a builder takes of the budget at a time.
+/// Amount by which a builder extends its share of the budget.
 const STEP_BYTES: usize = 64 << 10;
-/// Values up to this length never are too many.
+/// Length per value that is always allowed, whatever the number of rows.
 const SMALL_BYTES: usize = 1 << 10;
 
 static BYTES_MAX: AtomicUsize = AtomicUsize::new(DEFAULT_BYTES_MAX);
 static LIVE_BYTES: AtomicUsize = AtomicUsize::new(0);
 
-/// Sets how many bytes of such texts may live at a time.
+/// Sets the limit for the bytes of all such texts in the process.
 pub fn set_bytes_max(bytes: usize) {
     BYTES_MAX.store(bytes, Ordering::Relaxed);
 }
 
-/// Whether a value may stand in each of so many rows: a constant is copied for every one of them.
+/// Checks whether a value may be repeated in `rows` rows. A constant is copied for each of them.
 pub fn check_spread(value: &ScalarValue, rows: usize) -> Result<()> {
     if rows > 1 { check_bytes(value.size().saturating_mul(rows), rows) } else { Ok(()) }
 }
 
-/// An argument as a column; a constant is copied for every row only where there is room for it.
+/// An argument as a column. A constant is copied for every row only if the result is small enough.
 pub fn column_of(argument: &ColumnarValue, rows: usize) -> Result<ArrayRef> {
     if let ColumnarValue::Scalar(value) = argument {
         check_spread(value, rows)?;
@@ -39,7 +39,7 @@ pub fn column_of(argument: &ColumnarValue, rows: usize) -> Result<ArrayRef> {
     argument.to_array(rows)
 }
 
-/// Whether so many bytes may be made for so many rows.
+/// Checks whether a function may build `bytes` bytes for `rows` rows.
 pub(crate) fn check_bytes(bytes: usize, rows: usize) -> Result<()> {
     let most = BYTES_MAX.load(Ordering::Relaxed);
     if bytes > most.max(SMALL_BYTES.saturating_mul(rows)) { Err(exhausted(most)) } else { Ok(()) }
@@ -52,7 +52,7 @@ fn exhausted(most: usize) -> DataFusionError {
     ))
 }
 
-/// A part of the budget, given back when it is dropped.
+/// A part of the budget, returned when it is dropped.
 #[derive(Debug, Default)]
 struct Share(usize);
 
@@ -76,7 +76,7 @@ impl Drop for Share {
     }
 }
 
-/// Texts in the making, value after value.
+/// Builds an array of texts, value by value.
 #[derive(Debug)]
 pub(crate) struct Texts {
     bytes: Vec<u8>,
@@ -92,7 +92,7 @@ impl Texts {
         Self { bytes: Vec::new(), offsets, nulls: NullBufferBuilder::new(rows), share: Share::default() }
     }
 
-    /// Makes room for so many bytes of the value in the making; before anything is made of them.
+    /// Reserves `bytes` further bytes for the current value. Must be called before they are built.
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<()> {
         let begun = self.offsets.last().map_or(0, |start| self.bytes.len() - *start as usize);
         if begun.saturating_add(bytes) > VALUE_BYTES_MAX {
@@ -108,14 +108,14 @@ impl Texts {
         Ok(())
     }
 
-    /// Adds to the value in the making.
+    /// Appends a text to the current value.
     pub(crate) fn push(&mut self, text: &str) -> Result<()> {
         self.reserve(text.len())?;
         self.bytes.extend_from_slice(text.as_bytes());
         Ok(())
     }
 
-    /// Adds it so many times.
+    /// Appends a text `count` times to the current value.
     pub(crate) fn push_repeated(&mut self, text: &str, count: usize) -> Result<()> {
         self.reserve(text.len().saturating_mul(count))?;
         if let [byte] = text.as_bytes() {
@@ -127,7 +127,7 @@ impl Texts {
     }
 
     pub(crate) fn end_value(&mut self) {
-        // It was reserved within them.
+        // `reserve` has checked that the offset fits an i32.
         self.offsets.push(self.bytes.len() as i32);
         self.nulls.append_non_null();
     }
@@ -144,7 +144,7 @@ impl Texts {
     }
 }
 
-/// Bytes that lie in an array; their share of the budget lives as long as they do.
+/// The bytes of a finished array. Their share of the budget is returned together with them.
 struct Owner {
     bytes: Vec<u8>,
     _share: Share,

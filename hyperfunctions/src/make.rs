@@ -1,4 +1,4 @@
-//! `make_date`, `make_timestamp` and their kin, and `isfinite`.
+//! `make_date`, `make_timestamp`, `make_timestamptz`, `make_time`, `make_interval`, and `isfinite`.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ use crate::form::{Form, functions as of_forms, texts_of};
 use crate::parts::time_type;
 use crate::zone::Zone;
 
-/// 4714-11-24 BC, the first day of a date.
+/// 4714-11-24 BC, the first day of the type date.
 const DAYS_MIN: i64 = -2_440_588;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
@@ -34,7 +34,7 @@ struct Make {
     signature: Signature,
 }
 
-/// All of them.
+/// All functions of this module.
 #[must_use]
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     let function = |kind| {
@@ -66,7 +66,7 @@ fn by_forms() -> Vec<Arc<ScalarUDF>> {
     of_forms(&[("make_interval", INTERVAL), ("make_time", TIME), ("make_timestamptz", TIMESTAMPTZ)])
 }
 
-/// Years, months, weeks, days, hours, minutes and seconds; those that are left out are 0.
+/// Builds intervals from years, months, weeks, days, hours, minutes and seconds. Missing arguments are 0.
 fn intervals(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let rows = columns.first().map_or(1, |column| column.len());
     let (whole, seconds) = columns.split_at(columns.len().min(6));
@@ -101,7 +101,7 @@ fn times(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new((0..seconds.len()).map(one).collect::<Result<Time64MicrosecondArray>>()?))
 }
 
-/// A timestamptz of parts that are read on the clocks of a zone.
+/// Builds timestamptz values from parts in a zone's local time.
 fn zoned(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let seconds = columns[5].as_primitive::<Float64Type>();
     let zones = columns.get(6).map(texts_of);
@@ -207,7 +207,7 @@ fn make<T>(columns: &[ArrayRef], rows: usize, make_one: fn(&[i32]) -> Result<T>)
     (0..rows).map(|row| ints(columns, row).map(|parts| make_one(&parts)).transpose()).collect()
 }
 
-/// Year, month, day. A negative year is BC; there is no year 0.
+/// The date of a year, month and day. A negative year is BC; there is no year 0.
 fn date(parts: &[i32]) -> Result<i32> {
     let &[year, month, day] = parts else { return internal_err!("a date of {} parts", parts.len()) };
     let astronomical = i64::from(if year < 0 { year + 1 } else { year });
@@ -239,7 +239,7 @@ fn time_of_day(hour: i32, minute: i32, seconds: f64) -> Result<i64> {
     if !in_range {
         return exec_err!("time field value out of range: {hour}:{minute:02}:{seconds}");
     }
-    // At most a minute: exact in microseconds.
+    // The seconds are at most a minute, so they are exact in microseconds.
     Ok(i64::from(hour * 60 + minute) * 60_000_000 + (seconds * 1e6).round_ties_even() as i64)
 }
 
@@ -251,7 +251,7 @@ fn is_finite(times: &ArrayRef) -> ArrayRef {
         DataType::Date32 => {
             BooleanArray::from_unary(times.as_primitive::<Date32Type>(), |days| days != i32::MIN && days != i32::MAX)
         }
-        // No interval is infinite.
+        // Intervals are always finite.
         _ => (0..times.len()).map(|row| times.is_valid(row).then_some(true)).collect(),
     })
 }

@@ -1,5 +1,6 @@
-//! Roots, logarithms, powers and angles of double precision numbers. They fail where PostgreSQL's fail (float.c): outside
-//! of what a function is defined for, and where a result is too large or too small for a double.
+//! Roots, logarithms, powers and angles of double precision numbers, and the square root of numerics. They fail in the
+//! same cases as PostgreSQL's (float.c): for arguments without a defined result, and for results that are too large or
+//! too small for a double.
 
 use std::sync::Arc;
 
@@ -11,8 +12,9 @@ use datafusion::common::{DataFusionError, Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
 
 use crate::form::{Form, Kind, functions as of_forms};
+use crate::numerics;
 
-/// What a function comes to; else PostgreSQL's message.
+/// The result of a function, or PostgreSQL's error message.
 type Outcome = std::result::Result<f64, &'static str>;
 
 const OVERFLOW: &str = "value out of range: overflow";
@@ -37,8 +39,14 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         Form::new(&[Kind::Double], Kind::Double, |columns| each(columns, common_logarithm)),
         Form::new(&[Kind::Double, Kind::Double], Kind::Double, |columns| pairs(columns, logarithm)),
     ];
+    static SQRT: &[Form] = &[
+        Form::new(&[Kind::Fractional], Kind::Unlimited, |columns| {
+            numerics::each(&columns[0], |value| value.square_root())
+        }),
+        Form::new(&[Kind::Double], Kind::Double, |columns| each(columns, square_root)),
+    ];
     of_forms(&[
-        ("sqrt", of_one!(square_root)),
+        ("sqrt", SQRT),
         ("exp", of_one!(exponential)),
         ("ln", of_one!(|value| defined_logarithm(value).map(f64::ln))),
         ("log10", of_one!(common_logarithm)),
@@ -54,6 +62,14 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("acosh", of_one!(|value| if value < 1.0 { Err(OUT_OF_RANGE) } else { Ok(value.acosh()) })),
         ("atanh", of_one!(|value| within_one(value).map(f64::atanh))),
         ("degrees", of_one!(|angle| scaled(angle, angle.to_degrees()))),
+        ("sind", of_one!(|angle| finite(angle).map(sine_of_degrees))),
+        ("cosd", of_one!(|angle| finite(angle).map(|angle| sine_of_degrees(90.0 - angle.abs() % 360.0)))),
+        ("tand", of_one!(|angle| finite(angle).map(tangent_of_degrees))),
+        ("cotd", of_one!(|angle| finite(angle).map(|angle| tangent_of_degrees(90.0 - angle % 180.0)))),
+        ("asind", of_one!(|value| within_one(value).map(|value| exact_degrees(value.asin())))),
+        ("acosd", of_one!(|value| within_one(value).map(|value| exact_degrees(value.acos())))),
+        ("atand", of_one!(|value| Ok(exact_degrees(value.atan())))),
+        ("atan2d", of_two!(|y, x| Ok(exact_degrees(y.atan2(x))))),
         ("radians", of_one!(|angle| scaled(angle, angle.to_radians()))),
     ])
 }
@@ -84,7 +100,7 @@ fn exponential(value: f64) -> Outcome {
     if value.is_infinite() { Ok(result) } else { ranged(result) }
 }
 
-/// A value that has a logarithm.
+/// Checks that a value has a logarithm.
 fn defined_logarithm(value: f64) -> Outcome {
     if value == 0.0 {
         return Err("cannot take logarithm of zero");
@@ -96,13 +112,13 @@ fn common_logarithm(value: f64) -> Outcome {
     defined_logarithm(value).map(f64::log10)
 }
 
-/// Of `value` to `base`.
+/// The logarithm of `value` to `base`.
 fn logarithm(base: f64, value: f64) -> Outcome {
     let (base, value) = (defined_logarithm(base)?, defined_logarithm(value)?);
     if base == 1.0 { Err("division by zero") } else { Ok(logarithm_to(base, value)) }
 }
 
-/// Of these bases the library knows more exact ways.
+/// Uses the standard library's more exact functions for the bases 2 and 10.
 fn logarithm_to(base: f64, value: f64) -> f64 {
     if base == 2.0 {
         value.log2()
@@ -124,7 +140,7 @@ fn power(base: f64, exponent: f64) -> Outcome {
     if base.is_finite() && exponent.is_finite() && base != 0.0 { ranged(result) } else { Ok(result) }
 }
 
-/// Refuses what finite numbers, of which none is 0, cannot truly come to.
+/// Refuses an infinite or zero result. The arguments are finite and not 0, so that result is an overflow or underflow.
 fn ranged(result: f64) -> Outcome {
     if result.is_infinite() {
         return Err(OVERFLOW);
@@ -140,7 +156,35 @@ fn within_one(value: f64) -> Outcome {
     if value.abs() > 1.0 { Err(OUT_OF_RANGE) } else { Ok(value) }
 }
 
-/// An angle in other units.
+/// The sine of an angle in degrees. It is exact for the results 0, a half and 1.
+fn sine_of_degrees(angle: f64) -> f64 {
+    let angle = angle % 360.0;
+    let turned = if angle < 0.0 { angle + 360.0 } else { angle };
+    let (sign, half) = if turned > 180.0 { (-1.0, turned - 180.0) } else { (1.0, turned) };
+    let acute = if half > 90.0 { 180.0 - half } else { half };
+    // Near 90 degrees, the cosine of the complement is more precise.
+    let sine = if acute == 30.0 {
+        0.5
+    } else if acute > 45.0 {
+        (90.0 - acute).to_radians().cos()
+    } else {
+        acute.to_radians().sin()
+    };
+    sign * sine
+}
+
+fn tangent_of_degrees(angle: f64) -> f64 {
+    sine_of_degrees(angle) / sine_of_degrees(90.0 - angle.abs() % 360.0)
+}
+
+/// An angle in degrees. A result that is almost a whole number is rounded, since the conversion from radians adds an
+/// error in the last digits.
+fn exact_degrees(radians: f64) -> f64 {
+    let degrees = radians.to_degrees();
+    if (degrees - degrees.round()).abs() < 1e-13 { degrees.round() } else { degrees }
+}
+
+/// An angle after a conversion of units. Refuses an overflow or underflow.
 fn scaled(angle: f64, result: f64) -> Outcome {
     if angle == 0.0 || angle.is_infinite() { Ok(result) } else { ranged(result) }
 }
@@ -165,6 +209,13 @@ mod tests {
         assert_eq!((power(10.0, 400.0), power(10.0, -400.0)), (Err(OVERFLOW), Err(UNDERFLOW)));
         assert_eq!((power(f64::INFINITY, -1.0), power(1.0, f64::NAN)), (Ok(0.0), Ok(1.0)));
         assert!(power(-1.0, f64::NAN).unwrap().is_nan());
+    }
+
+    #[test]
+    fn degrees_have_exact_corners() {
+        assert_eq!([30.0, 90.0, 180.0, 210.0, 390.0, -30.0].map(sine_of_degrees), [0.5, 1.0, 0.0, -0.5, 0.5, -0.5]);
+        assert_eq!([45.0, 135.0, 0.0].map(tangent_of_degrees), [1.0, -1.0, 0.0]);
+        assert_eq!((exact_degrees(0.5_f64.asin()), exact_degrees(1.0_f64.atan())), (30.0, 45.0));
     }
 
     #[test]

@@ -1,9 +1,9 @@
-//! `md5` (RFC 1321). A checksum that dashboards and scripts ask for, no protection against anybody.
+//! `md5` (RFC 1321). It is a checksum that dashboards and scripts use, not a protection against attacks.
 
 use std::fmt::Write;
 use std::sync::LazyLock;
 
-/// Bits that a step turns its sum by: four in turn per round.
+/// Numbers of bits by which the sum is rotated. Each round uses four of them in turn.
 const TURNS: [[u32; 4]; 4] = [[7, 12, 17, 22], [5, 9, 14, 20], [4, 11, 16, 23], [6, 10, 15, 21]];
 const START: [u32; 4] = [0x6745_2301, 0xefcd_ab89, 0x98ba_dcfe, 0x1032_5476];
 /// 2^32 x |sin(step + 1)|
@@ -11,7 +11,7 @@ static CONSTANTS: LazyLock<[u32; 64]> =
     LazyLock::new(|| std::array::from_fn(|step| (((step + 1) as f64).sin().abs() * 4_294_967_296.0) as u32));
 const BLOCK_BYTES: usize = 64;
 
-/// The digest in hexadecimal digits.
+/// The digest as hexadecimal digits.
 pub(crate) fn hex_digest(bytes: &[u8]) -> String {
     let mut state = START;
     let blocks = bytes.chunks_exact(BLOCK_BYTES);

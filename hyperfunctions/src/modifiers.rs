@@ -1,4 +1,4 @@
-//! Times as values of types with a modifier: `timestamp(3)`, `interval day to minute`.
+//! Converts times to types with a modifier: `timestamp(3)`, `interval day to minute`.
 
 use std::sync::{Arc, LazyLock};
 
@@ -22,13 +22,13 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     vec![Arc::clone(&ROUND)]
 }
 
-/// A time as a value of its type with a modifier.
+/// An expression that rounds a time to a type modifier.
 #[must_use]
 pub fn round_time(time: Expr, modifier: Modifier) -> Expr {
     ROUND.call(vec![time, lit(modifier.typmod())])
 }
 
-/// The same of an array.
+/// Rounds the times of an array to a type modifier.
 pub fn round_array(times: &ArrayRef, modifier: Modifier) -> Result<ArrayRef> {
     let out_of_range = |what: &str| DataFusionError::Execution(format!("{what} out of range"));
     Ok(match times.data_type() {

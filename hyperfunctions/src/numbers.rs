@@ -8,32 +8,40 @@ use arrow::datatypes::{
 };
 use datafusion::common::{DataFusionError, Result, exec_err, internal_err};
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::numeric::{ceiling, floor};
 
 use crate::form::{Form, Kind, functions as of_forms};
+use crate::numerics::{each, pairs as pairs_of_numerics};
 
-/// Of which 33 is the largest within 38 digits.
+/// 33! is the largest factorial with at most 38 digits.
 const FACTORIAL_MAX: i64 = 33;
 const WHOLE_DIGITS: u8 = 38;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    use Kind::{BigInt, Double, Integer, Numeric, Whole};
+    use Kind::{BigInt, Double, Exact, Integer, Numeric, Unlimited, Whole};
     static SIGN: &[Form] = &[
-        // An integer is a double precision here, as it is in PostgreSQL.
+        // An integer is converted to double precision here, as in PostgreSQL.
         Form::new(&[BigInt], Double, |columns| signs_of(&columns[0])),
         Form::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, _| value.signum())),
+        Form::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| Ok(value.signum()))),
         Form::new(&[Double], Double, |columns| doubles(&columns[0], sign)),
     ];
     static CEIL: &[Form] = &[
         Form::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
         Form::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, 1))),
+        Form::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| ceiling(&value))),
         Form::new(&[Double], Double, |columns| doubles(&columns[0], f64::ceil)),
     ];
     static FLOOR: &[Form] = &[
         Form::new(&[BigInt], Double, |columns| signs_or_values(&columns[0])),
         Form::new(&[Numeric], Whole, |columns| whole(&columns[0], |value, unit| divided(value, unit, -1))),
+        Form::new(&[Unlimited], Unlimited, |columns| each(&columns[0], |value| floor(&value))),
         Form::new(&[Double], Double, |columns| doubles(&columns[0], f64::floor)),
     ];
-    static DIV: &[Form] = &[Form::new(&[Numeric, Numeric], Whole, quotients)];
+    static DIV: &[Form] = &[
+        Form::new(&[Numeric, Numeric], Whole, quotients),
+        Form::new(&[Exact, Exact], Unlimited, |columns| pairs_of_numerics(columns, |a, b| a.whole_quotient(b))),
+    ];
     static GCD: &[Form] = &[
         Form::new(&[Integer, Integer], Integer, |columns| pairs::<Int32Type>(columns, "integer", gcd)),
         Form::new(&[BigInt, BigInt], BigInt, |columns| pairs::<Int64Type>(columns, "bigint", gcd)),
@@ -65,7 +73,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 fn sign(value: f64) -> f64 {
-    // 0 of NaN, too, as in PostgreSQL.
+    // The sign of NaN is 0, as in PostgreSQL.
     if value > 0.0 {
         1.0
     } else if value < 0.0 {
@@ -85,13 +93,13 @@ fn signs_of(column: &ArrayRef) -> Result<ArrayRef> {
     Ok(Arc::new(values))
 }
 
-/// Whole numbers are their own floor and ceiling.
+/// Floor and ceiling of integers, which are the integers themselves.
 fn signs_or_values(column: &ArrayRef) -> Result<ArrayRef> {
     let values: Float64Array = column.as_primitive::<Int64Type>().unary(|value| value as f64);
     Ok(Arc::new(values))
 }
 
-/// Digits and scale of a row's decimal.
+/// The unscaled value of a decimal.
 fn mantissa(column: &ArrayRef, row: usize) -> i256 {
     match column.as_primitive_opt::<Decimal128Type>() {
         Some(values) => i256::from_i128(values.value(row)),
@@ -101,7 +109,7 @@ fn mantissa(column: &ArrayRef, row: usize) -> i256 {
 
 fn scale_of(column: &ArrayRef) -> Result<u32> {
     match column.data_type() {
-        // A scale below zero is of a whole number.
+        // A negative scale means a whole number.
         DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => Ok(u32::try_from(*scale).unwrap_or(0)),
         other => internal_err!("a numeric that is {other}"),
     }
@@ -120,21 +128,21 @@ fn whole_numbers(values: Vec<Option<i128>>) -> Result<ArrayRef> {
     Ok(Arc::new(Decimal128Array::from(values).with_precision_and_scale(WHOLE_DIGITS, 0)?))
 }
 
-/// A whole number of each decimal; `one` takes its digits and how many of them one is.
+/// Maps each decimal to a whole number. `one(value, unit)` gets the unscaled value and the unscaled 1.
 fn whole(column: &ArrayRef, one: fn(i256, i256) -> i256) -> Result<ArrayRef> {
     let unit = i256::from_i128(10).checked_pow(scale_of(column)?).ok_or_else(out_of_range)?;
     let value = |row: usize| column.is_valid(row).then(|| fitting(one(mantissa(column, row), unit))).transpose();
     whole_numbers((0..column.len()).map(value).collect::<Result<_>>()?)
 }
 
-/// Rounded up (1) or down (-1).
+/// The quotient, rounded up if `direction` is 1 and down if it is -1.
 fn divided(value: i256, unit: i256, direction: i128) -> i256 {
     let (quotient, rest) = (value.wrapping_div(unit), value.wrapping_rem(unit));
     let step = i256::from_i128(direction);
     if rest != i256::ZERO && rest.signum() == step { quotient.wrapping_add(step) } else { quotient }
 }
 
-/// Quotients cut to whole numbers.
+/// `div`: quotients without their digits after the point.
 fn quotients(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let [left, right] = columns else { return internal_err!("div takes two numbers") };
     let (left_scale, right_scale) = (scale_of(left)?, scale_of(right)?);

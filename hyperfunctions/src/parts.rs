@@ -1,7 +1,8 @@
-//! Parts of dates and times: `date_part`, a double precision, and `extract`, a numeric with the digits that PostgreSQL
-//! gives each part (`timestamp_part_common` and `interval_part_common` in timestamp.c).
+//! Parts of dates and times. `date_part` returns double precision. `extract` returns a numeric with PostgreSQL's number
+//! of digits for each part (`timestamp_part_common` and `interval_part_common` in timestamp.c).
 //!
-//! Of an infinite time only parts that grow with it are known: they are infinite, too. A numeric of ours cannot be.
+//! For an infinite time only the parts that grow with time have a value, which is infinite, too. Our numerics with a
+//! scale cannot be infinite.
 
 use std::sync::Arc;
 
@@ -23,7 +24,7 @@ use crate::arithmetic::decimal_to_double;
 const JULIAN_EPOCH: i64 = 2_440_588;
 const PRECISION: u8 = 38;
 
-/// A unit of time as SQL names it.
+/// A unit of time in SQL.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Unit {
     Microsecond,
@@ -48,7 +49,7 @@ pub(crate) enum Unit {
 }
 
 impl Unit {
-    /// By PostgreSQL's names (`deltatktbl` and `datetktbl` in datetime.c).
+    /// Parses PostgreSQL's names of units (`deltatktbl` and `datetktbl` in datetime.c).
     pub(crate) fn parse(name: &str) -> Option<Self> {
         Some(match name.trim().to_ascii_lowercase().as_str() {
             "microsecond" | "microseconds" | "us" | "usec" | "usecs" | "usecond" | "useconds" | "microsecon" => {
@@ -85,7 +86,7 @@ impl Unit {
         )
     }
 
-    /// Digits behind the point of the unit's part of such a type.
+    /// Number of digits after the point for this part of a type.
     fn scale(self, data_type: &DataType) -> i8 {
         let is_date = *data_type == DataType::Date32;
         match self {
@@ -110,7 +111,7 @@ impl Part {
     }
 }
 
-/// Both functions.
+/// `date_part` and `extract`.
 #[must_use]
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     [false, true].into_iter().map(|is_numeric| Arc::new(ScalarUDF::from(Part::new(is_numeric)))).collect()
@@ -122,7 +123,7 @@ pub fn extract(args: Vec<Expr>) -> Expr {
     Arc::new(ScalarUDF::from(Part::new(true))).call(args)
 }
 
-/// The microseconds, days and intervals that functions of times compute with; `None`: of no such type.
+/// The type in which functions of times calculate; `None` for a type that is no time.
 pub(crate) fn time_type(data_type: &DataType) -> Option<DataType> {
     Some(match data_type {
         DataType::Timestamp(_, zone) => DataType::Timestamp(TimeUnit::Microsecond, zone.clone()),
@@ -204,7 +205,7 @@ impl ScalarUDFImpl for Part {
 }
 
 enum Value {
-    /// In units of the part's last digit.
+    /// The value in units of the part's last digit.
     Finite(i128),
     Infinity {
         is_negative: bool,
@@ -240,7 +241,7 @@ fn parts(unit: Unit, times: &ArrayRef, scale: i8, is_numeric: bool) -> Result<Ve
             if is_numeric && clock_part(unit, 0).is_some() {
                 return unsupported();
             }
-            // Scaled down again where a date's part has no digits behind the point.
+            // Dates are calculated as timestamps, whose parts may have more digits after the point.
             let unit_scale = unit.scale(&DataType::Timestamp(TimeUnit::Microsecond, None));
             let divisor = 10_i128.pow(u32::from((unit_scale - scale).unsigned_abs()));
             let part = |days: i32| match days {
@@ -271,10 +272,10 @@ fn timestamp_part(unit: Unit, us: i64) -> i128 {
     date_time_part(unit, us.div_euclid(US_PER_DAY), us.rem_euclid(US_PER_DAY))
 }
 
-/// Of a time of day, or the time of an interval; `None`: not a part of one.
+/// A part of a time of day, or of an interval's time; `None` if there is no such part.
 fn clock_part(unit: Unit, us: i64) -> Option<i128> {
     let part = match unit {
-        // With their fraction: 6 digits, 3, none.
+        // Seconds, milliseconds and microseconds include the fraction. They have 6, 3 and 0 digits after the point.
         Unit::Second | Unit::Millisecond | Unit::Microsecond => us % 60_000_000,
         Unit::Minute => us / 60_000_000 % 60,
         Unit::Hour => us / 3_600_000_000,
@@ -288,7 +289,7 @@ fn date_time_part(unit: Unit, days: i64, us: i64) -> i128 {
         return part;
     }
     let (year, month, day) = date_of(days);
-    // There is no year 0: before 1 comes -1.
+    // There is no year 0: the year before 1 is -1.
     let shown = |year: i64| if year > 0 { year } else { year - 1 };
     let part = match unit {
         Unit::Day => day.into(),
@@ -305,7 +306,7 @@ fn date_time_part(unit: Unit, days: i64, us: i64) -> i128 {
         Unit::IsoYear => shown(iso_week(days).0),
         Unit::Epoch => return i128::from(days) * i128::from(US_PER_DAY) + i128::from(us),
         _ => {
-            // Julian day: 20 digits behind the point.
+            // The Julian day has 20 digits after the point.
             let unit = 10_i128.pow(20);
             let fraction = i128::from(us) * unit / i128::from(US_PER_DAY);
             return i128::from(days + JULIAN_EPOCH) * unit + fraction;
@@ -314,12 +315,12 @@ fn date_time_part(unit: Unit, days: i64, us: i64) -> i128 {
     part.into()
 }
 
-/// The century or millennium of a year: the first begins with year 1, the one before it is -1.
+/// The century or millennium of a year. The first one begins with year 1, and the one before it is -1.
 fn count_of(year: i64, years: i64) -> i64 {
     if year > 0 { (year + years - 1) / years } else { -((years - year) / years) }
 }
 
-/// Year and week by ISO 8601: the first week is that with the year's first Thursday.
+/// Year and week by ISO 8601. The first week is the one with the year's first Thursday.
 pub(crate) fn iso_week(days: i64) -> (i64, i64) {
     let thursday = days - (weekday(days) + 6) % 7 + 3;
     let (year, _, _) = date_of(thursday);
@@ -338,7 +339,7 @@ fn interval_part(unit: Unit, interval: IntervalMonthDayNano) -> Option<i128> {
         Unit::Century => years / 100,
         Unit::Millennium => years / 1000,
         Unit::Epoch => {
-            // A year is 365.25 days: counted in quarters of a day.
+            // A year has 365.25 days, so quarters of a day are counted.
             let quarters = i128::from(years) * 1461 + (i128::from(months) * 30 + i128::from(interval.days)) * 4;
             return Some(quarters * i128::from(US_PER_DAY / 4) + i128::from(us));
         }

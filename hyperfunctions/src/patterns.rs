@@ -1,14 +1,14 @@
-//! Regular expressions as functions: `regexp_match`, `regexp_replace` and their kin, with PostgreSQL's flags and escapes
-//! (<https://www.postgresql.org/docs/15/functions-matching.html>).
+//! Regular expressions with PostgreSQL's flags and escapes, and `regexp_like`, `regexp_replace`,
+//! `regexp_split_to_array` (<https://www.postgresql.org/docs/15/functions-matching.html>).
 //!
-//! What is matched is decided by the `regex` crate: of several alternatives the first, where PostgreSQL takes the longest;
-//! patterns that look around or refer back are refused.
+//! The `regex` crate does the matching. Among several alternatives it takes the first that matches, where PostgreSQL
+//! takes the longest. Patterns with look-around or back-references are refused.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, Int32Array, ListBuilder, StringArray, StringBuilder};
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, ListBuilder, StringArray, StringBuilder};
 use arrow::datatypes::Int32Type;
-use datafusion::common::{DataFusionError, Result, exec_err};
+use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ScalarUDF;
 use regex::{Captures, Regex, RegexBuilder};
 
@@ -16,13 +16,11 @@ use crate::failures::pattern_refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
 use crate::made::Texts;
 
-/// Bytes that a compiled pattern may take.
+/// Largest size of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 10 << 20;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Bool, Integer, Text, Texts};
-    static MATCH: &[Form] =
-        &[Form::new(&[Text, Text], Texts, first_matches), Form::new(&[Text, Text, Text], Texts, first_matches)];
     static LIKE: &[Form] = &[Form::new(&[Text, Text], Bool, likes), Form::new(&[Text, Text, Text], Bool, likes)];
     static REPLACE: &[Form] = &[
         Form::new(&[Text, Text, Text], Text, replaced),
@@ -31,45 +29,25 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         Form::new(&[Text, Text, Text, Integer, Integer], Text, replaced_nth),
         Form::new(&[Text, Text, Text, Integer, Integer, Text], Text, replaced_nth),
     ];
-    static COUNT: &[Form] = &[
-        Form::new(&[Text, Text], Integer, counts),
-        Form::new(&[Text, Text, Integer], Integer, counts),
-        Form::new(&[Text, Text, Integer, Text], Integer, counts),
-    ];
-    static PART: &[Form] = &[
-        Form::new(&[Text, Text], Text, parts),
-        Form::new(&[Text, Text, Integer], Text, parts),
-        Form::new(&[Text, Text, Integer, Integer], Text, parts),
-        Form::new(&[Text, Text, Integer, Integer, Text], Text, parts),
-        Form::new(&[Text, Text, Integer, Integer, Text, Integer], Text, parts),
-    ];
     static SPLIT: &[Form] = &[Form::new(&[Text, Text], Texts, splits), Form::new(&[Text, Text, Text], Texts, splits)];
-    static FROM: &[Form] = &[Form::new(&[Text, Text], Text, substrings)];
-    of_forms(&[
-        ("regexp_match", MATCH),
-        ("regexp_like", LIKE),
-        ("regexp_replace", REPLACE),
-        ("regexp_count", COUNT),
-        ("regexp_substr", PART),
-        ("regexp_split_to_array", SPLIT),
-        ("substring_matching", FROM),
-    ])
+    of_forms(&[("regexp_like", LIKE), ("regexp_replace", REPLACE), ("regexp_split_to_array", SPLIT)])
 }
 
-/// A pattern that was compiled, with the text and flags that it came of.
+/// Cache for the last compiled pattern, with its text and flags.
 #[derive(Default)]
-struct Compiled(Option<(String, String, Pattern)>);
+pub(crate) struct Compiled(Option<(String, String, Pattern)>);
 
 #[derive(Clone)]
-struct Pattern {
-    regex: Regex,
-    /// `g`: not the first match alone.
-    is_global: bool,
+pub(crate) struct Pattern {
+    pub regex: Regex,
+    /// Flag `g`: all matches, not only the first.
+    pub is_global: bool,
 }
 
 impl Compiled {
-    /// Patterns mostly are constants: one that is the same as in the row before is not compiled again.
-    fn get(&mut self, pattern: &str, flags: &str) -> Result<&Pattern> {
+    /// Returns the compiled pattern. Patterns are usually constants, so one that is the same as in the previous row is
+    /// not compiled again.
+    pub(crate) fn get(&mut self, pattern: &str, flags: &str) -> Result<&Pattern> {
         let is_same = self.0.as_ref().is_some_and(|(text, known, _)| text == pattern && known == flags);
         if !is_same {
             self.0 = Some((pattern.to_owned(), flags.to_owned(), compile(pattern, flags)?));
@@ -115,8 +93,8 @@ fn compile(pattern: &str, flags: &str) -> Result<Pattern> {
     Ok(Pattern { regex, is_global })
 }
 
-/// PostgreSQL's escapes in the words of the `regex` crate: borders of words, the end of the text; and within brackets
-/// nothing that is special there alone.
+/// Translates PostgreSQL's escapes for the `regex` crate, such as word boundaries and the end of the text. In brackets,
+/// it escapes characters that are special only to the crate.
 fn translate(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len());
     let mut rest = pattern;
@@ -150,14 +128,15 @@ fn push_escape(out: &mut String, escaped: Option<char>) {
     }
 }
 
-/// What stands between brackets, up to the closing one; returns what follows. Where none closes, all of it as it is.
+/// Translates the content of brackets up to the closing one, and returns the rest after it. If the brackets are not
+/// closed, everything is copied.
 fn translate_brackets<'a>(pattern: &'a str, out: &mut String) -> &'a str {
     let mut rest = pattern;
     if let Some(behind) = rest.strip_prefix('^') {
         out.push('^');
         rest = behind;
     }
-    // A bracket at the beginning is meant as one.
+    // A closing bracket right at the beginning is an ordinary character.
     if let Some(behind) = rest.strip_prefix(']') {
         out.push_str("\\]");
         rest = behind;
@@ -192,12 +171,12 @@ fn translate_brackets<'a>(pattern: &'a str, out: &mut String) -> &'a str {
     rest
 }
 
-/// The flags of a row; none where the function was called without.
-fn flags_of(columns: &[ArrayRef], column: usize, row: usize) -> &str {
+/// The flags of a row; empty if the call has none.
+pub(crate) fn flags_of(columns: &[ArrayRef], column: usize, row: usize) -> &str {
     columns.get(column).map_or("", |flags| texts_of(flags).value(row))
 }
 
-fn no_global(pattern: &Pattern, function: &str) -> Result<()> {
+pub(crate) fn no_global(pattern: &Pattern, function: &str) -> Result<()> {
     if !pattern.is_global {
         return Ok(());
     }
@@ -205,36 +184,8 @@ fn no_global(pattern: &Pattern, function: &str) -> Result<()> {
 }
 
 /// Calls `one` for each row without NULL.
-fn rows<T>(columns: &[ArrayRef], mut one: impl FnMut(usize) -> Result<Option<T>>) -> Result<Vec<Option<T>>> {
+pub(crate) fn rows<T>(columns: &[ArrayRef], mut one: impl FnMut(usize) -> Result<Option<T>>) -> Result<Vec<Option<T>>> {
     (0..columns[0].len()).map(|row| if all_valid(columns, row) { one(row) } else { Ok(None) }).collect()
-}
-
-fn first_matches(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
-    let mut arrays = ListBuilder::new(StringBuilder::new());
-    for row in 0..texts.len() {
-        if !all_valid(columns, row) {
-            arrays.append_null();
-            continue;
-        }
-        let pattern = compiled.get(patterns.value(row), flags_of(columns, 2, row))?;
-        no_global(pattern, "regexp_match")?;
-        match pattern.regex.captures(texts.value(row)) {
-            None => arrays.append_null(),
-            Some(captures) => {
-                groups(&captures).for_each(|group| arrays.values().append_option(group));
-                arrays.append(true);
-            }
-        }
-    }
-    Ok(Arc::new(arrays.finish()))
-}
-
-/// What the parentheses matched; without any, the whole match.
-fn groups<'a>(captures: &'a Captures) -> impl Iterator<Item = Option<&'a str>> {
-    let whole = usize::from(captures.len() > 1);
-    captures.iter().skip(whole).map(|group| group.map(|group| group.as_str()))
 }
 
 fn likes(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -257,7 +208,7 @@ fn replaced(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-/// With a start and the number of the match that is replaced, 0 for all.
+/// `regexp_replace` with a start and the number of the match to replace, 0 for all.
 fn replaced_nth(columns: &[ArrayRef]) -> Result<ArrayRef> {
     made(columns, |out, texts, row| {
         let (text, replacement) = (texts.texts.value(row), texts.replacements.value(row));
@@ -272,7 +223,7 @@ fn replaced_nth(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-/// Columns of `regexp_replace`.
+/// The arguments of `regexp_replace`.
 struct Replaced<'a> {
     columns: &'a [ArrayRef],
     texts: &'a StringArray,
@@ -281,7 +232,7 @@ struct Replaced<'a> {
 }
 
 impl Replaced<'_> {
-    /// `flags`: the column where they stand.
+    /// The pattern of a row. `flags`: the column with the flags.
     fn pattern(&mut self, row: usize, flags: usize) -> Result<Pattern> {
         let pattern = texts_of(&self.columns[1]).value(row);
         self.compiled.get(pattern, flags_of(self.columns, flags, row)).cloned()
@@ -303,12 +254,12 @@ fn made(columns: &[ArrayRef], one: impl Fn(&mut Texts, &mut Replaced, usize) -> 
     out.finish()
 }
 
-fn integer(columns: &[ArrayRef], column: usize, row: usize, otherwise: i32) -> i32 {
+pub(crate) fn integer(columns: &[ArrayRef], column: usize, row: usize, otherwise: i32) -> i32 {
     columns.get(column).map_or(otherwise, |values| values.as_primitive::<Int32Type>().value(row))
 }
 
-/// The byte of the character that is counted from 1.
-fn start_of(text: &str, start: i32) -> Result<usize> {
+/// The byte position of a character, counted from 1.
+pub(crate) fn start_of(text: &str, start: i32) -> Result<usize> {
     let Some(skipped) = usize::try_from(start).ok().and_then(|start| start.checked_sub(1)) else {
         return exec_err!("invalid value for parameter \"start\": {start}");
     };
@@ -321,7 +272,7 @@ enum Places {
     Nth(u32),
 }
 
-/// What stands in the place of matches.
+/// A replacement for matches.
 struct Replacement<'a> {
     regex: &'a Regex,
     text: &'a str,
@@ -329,7 +280,7 @@ struct Replacement<'a> {
 }
 
 impl Replacement<'_> {
-    /// `start`: the byte of `text` where matches begin.
+    /// Writes the text with its matches replaced. `start`: the byte position from which matches count.
     fn write(&self, out: &mut Texts, text: &str, start: usize) -> Result<()> {
         let mut copied = 0;
         for (count, captures) in (1..).zip(matches_from(self.regex, text, start)) {
@@ -348,8 +299,8 @@ impl Replacement<'_> {
     }
 }
 
-/// Matches that begin at `start` or behind it; borders look at what lies before.
-fn matches_from<'a>(regex: &'a Regex, text: &'a str, start: usize) -> impl Iterator<Item = Captures<'a>> {
+/// Matches from `start` on. Word boundaries take the text before `start` into account.
+pub(crate) fn matches_from<'a>(regex: &'a Regex, text: &'a str, start: usize) -> impl Iterator<Item = Captures<'a>> {
     let mut next = Some(start);
     std::iter::from_fn(move || {
         let captures = regex.captures_at(text, next?)?;
@@ -357,14 +308,14 @@ fn matches_from<'a>(regex: &'a Regex, text: &'a str, start: usize) -> impl Itera
         next = if found.end() > found.start() {
             Some(found.end())
         } else {
-            // Past an empty match by one character.
+            // After an empty match, the search continues one character later.
             text[found.end()..].chars().next().map(|character| found.end() + character.len_utf8())
         };
         Some(captures)
     })
 }
 
-/// `\1` to `\9` are groups, `\&` the whole match, `\\` a backslash.
+/// Expands a replacement: `\1` to `\9` are groups, `\&` is the whole match, `\\` a backslash.
 fn expand(captures: &Captures, replacement: &str, out: &mut Texts) -> Result<()> {
     let mut rest = replacement;
     while let Some((before, behind)) = rest.split_once('\\') {
@@ -387,49 +338,6 @@ fn expand(captures: &Captures, replacement: &str, out: &mut Texts) -> Result<()>
     out.push(rest)
 }
 
-fn counts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
-    let found = rows(columns, |row| {
-        let pattern = compiled.get(patterns.value(row), flags_of(columns, 3, row))?;
-        no_global(pattern, "regexp_count")?;
-        let start = start_of(texts.value(row), integer(columns, 2, row, 1))?;
-        Ok(Some(matches_from(&pattern.regex, texts.value(row), start).count() as i32))
-    });
-    Ok(Arc::new(Int32Array::from(found?)))
-}
-
-fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
-    let found = rows(columns, |row| {
-        let pattern = compiled.get(patterns.value(row), flags_of(columns, 4, row))?;
-        no_global(pattern, "regexp_substr")?;
-        let text = texts.value(row);
-        let start = start_of(text, integer(columns, 2, row, 1))?;
-        let number = integer(columns, 3, row, 1);
-        let Some(skipped) = usize::try_from(number).ok().and_then(|number| number.checked_sub(1)) else {
-            return exec_err!("invalid value for parameter \"n\": {number}");
-        };
-        let group = usize::try_from(integer(columns, 5, row, 0))
-            .map_err(|_| DataFusionError::Execution("invalid value for parameter \"subexpr\"".to_owned()))?;
-        let found = matches_from(&pattern.regex, text, start).nth(skipped);
-        Ok(found.and_then(|captures| captures.get(group).map(|found| found.as_str().to_owned())))
-    });
-    Ok(Arc::new(StringArray::from(found?)))
-}
-
-/// SUBSTRING(text FROM pattern): the first group, without one the whole match.
-fn substrings(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
-    let mut compiled = Compiled::default();
-    let found = rows(columns, |row| {
-        let captures = compiled.get(patterns.value(row), "")?.regex.captures(texts.value(row));
-        Ok(captures.and_then(|captures| groups(&captures).next().flatten().map(str::to_owned)))
-    });
-    Ok(Arc::new(StringArray::from(found?)))
-}
-
 fn splits(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (texts, patterns) = (texts_of(&columns[0]), texts_of(&columns[1]));
     let mut compiled = Compiled::default();
@@ -449,7 +357,7 @@ fn splits(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(arrays.finish()))
 }
 
-/// Empty matches at the ends of the text, and right behind another match, cut nothing.
+/// Splits a text at its matches. Empty matches at the ends of the text, or directly after another match, do not split.
 fn split<'a>(regex: &Regex, text: &'a str) -> Vec<&'a str> {
     let (mut parts, mut start) = (Vec::new(), 0);
     for found in regex.find_iter(text) {

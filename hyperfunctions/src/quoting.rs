@@ -1,4 +1,4 @@
-//! `quote_ident`, `quote_literal` and `quote_nullable`: texts as SQL reads them.
+//! `quote_ident`, `quote_literal` and `quote_nullable`: texts in the form in which SQL can read them.
 
 use std::sync::Arc;
 
@@ -24,7 +24,7 @@ fn quote_nullable(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(texts_of(&columns[0]).iter().map(quote).collect::<StringArray>()))
 }
 
-/// Words that a name must be quoted for: the keywords of PostgreSQL 15 that are not unreserved.
+/// Names that must be quoted: all keywords of PostgreSQL 15 except the unreserved ones.
 const KEYWORDS: &str = "all analyse analyze and any array as asc asymmetric authorization between bigint binary bit boolean both case \
     cast char character check coalesce collate collation column concurrently constraint create cross current_catalog \
     current_date current_role current_schema current_time current_timestamp current_user dec decimal default \
@@ -37,15 +37,16 @@ const KEYWORDS: &str = "all analyse analyze and any array as asc asymmetric auth
     verbose when where window with xmlattributes xmlconcat xmlelement xmlexists xmlforest xmlnamespaces xmlparse \
     xmlpi xmlroot xmlserialize xmltable";
 
-/// A name as SQL reads it, quoted where it must be.
-pub(crate) fn quote_identifier(name: &str) -> String {
+/// A name for use in SQL, quoted if necessary.
+#[must_use]
+pub fn quote_identifier(name: &str) -> String {
     let is_plain = name.starts_with(|c: char| c.is_ascii_lowercase() || c == '_')
         && name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
         && !KEYWORDS.split(' ').any(|word| word == name);
     if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
-/// A text as a literal of SQL, of the kind with escapes if it has a backslash.
+/// A text as an SQL literal. It uses the form with escapes if the text has a backslash.
 pub(crate) fn quote_literal(text: &str) -> String {
     let quoted = text.replace('\'', "''");
     if text.contains('\\') { format!("E'{}'", quoted.replace('\\', "\\\\")) } else { format!("'{quoted}'") }

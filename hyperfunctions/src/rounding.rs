@@ -1,14 +1,18 @@
-//! `round` and `trunc` as PostgreSQL has them: floats to the nearest even whole number, numerics half away from zero and
-//! to as many digits behind the point as are asked for. A real or an integer becomes a double precision.
+//! `round` and `trunc` as in PostgreSQL. Floats are rounded to the nearest whole number, with halves to the even one.
+//! Numerics are rounded half away from zero, to the wanted number of digits. Reals and integers become double
+//! precision.
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, Decimal128Array, Float64Array};
+use arrow::array::{Array, ArrayRef, AsArray, Decimal128Array, Float64Array};
 use arrow::datatypes::{DataType, Field, FieldRef, Float64Type, Int64Type};
 use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_proto::numeric;
+
+use crate::numerics::{Numbers, UNLIMITED, collect, each, refused};
 
 const DIGITS_MAX: i64 = 38;
 
@@ -18,7 +22,7 @@ struct Rounding {
     signature: Signature,
 }
 
-/// Both functions.
+/// `round` and `trunc`.
 #[must_use]
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     let function = |truncates| {
@@ -42,7 +46,10 @@ impl ScalarUDFImpl for Rounding {
             [number] if number.is_floating() || number.is_integer() || number.is_null() => {
                 return Ok(vec![DataType::Float64]);
             }
-            [DataType::Decimal128(..)] => return Ok(types.to_vec()),
+            [DataType::Decimal128(..) | UNLIMITED] => return Ok(types.to_vec()),
+            [UNLIMITED, digits] if digits.is_integer() || digits.is_null() => {
+                return Ok(vec![UNLIMITED, DataType::Int64]);
+            }
             [DataType::Decimal128(precision, scale), digits] if digits.is_integer() || digits.is_null() => {
                 return Ok(vec![DataType::Decimal128(*precision, *scale), DataType::Int64]);
             }
@@ -68,6 +75,7 @@ impl ScalarUDFImpl for Rounding {
         });
         let data_type = match args.arg_fields.first().map(|field| field.data_type()) {
             Some(DataType::Decimal128(precision, scale)) => decimal_type(*precision, *scale, digits),
+            Some(&UNLIMITED) => UNLIMITED,
             _ => DataType::Float64,
         };
         Ok(Arc::new(Field::new(self.name(), data_type, true)))
@@ -79,6 +87,10 @@ impl ScalarUDFImpl for Rounding {
         let Some(values) = args.args.first() else { return internal_err!("{} without arguments", self.name()) };
         let values = values.to_array(rows)?;
         let result: ArrayRef = match args.return_field.data_type() {
+            &UNLIMITED => {
+                let digits = args.args.get(1).map(|digits| digits.to_array(rows)).transpose()?;
+                self.unlimited(&values, digits.as_ref())?
+            }
             DataType::Decimal128(precision, scale) => {
                 let digits = args.args.get(1).map(|digits| digits.to_array(rows)).transpose()?;
                 let rounded = self.decimals(values.as_primitive(), digits.as_ref(), *scale)?;
@@ -98,6 +110,18 @@ impl ScalarUDFImpl for Rounding {
 }
 
 impl Rounding {
+    fn unlimited(&self, values: &ArrayRef, digits: Option<&ArrayRef>) -> Result<ArrayRef> {
+        let round = if self.truncates { numeric::truncate } else { numeric::round };
+        let Some(digits) = digits else { return each(values, |value| round(&value, 0)) };
+        let (numbers, digits) = (Numbers::of(values)?, digits.as_primitive::<Int64Type>());
+        collect((0..values.len()).map(|row| {
+            if values.is_null(row) || digits.is_null(row) {
+                return Ok(None);
+            }
+            round(&numbers.value(row)?, digits.value(row)).map(Some).map_err(refused)
+        }))
+    }
+
     fn decimals(&self, values: &Decimal128Array, digits: Option<&ArrayRef>, scale: i8) -> Result<Decimal128Array> {
         let from = i64::from(values.scale());
         let one = |value: i128, digits: i64| {
@@ -111,7 +135,7 @@ impl Rounding {
     }
 }
 
-/// `digits`: none given, given but not a constant, or how many.
+/// The type of the result. `digits`: `None` if the argument is missing, `Some(None)` if it is not a constant.
 #[expect(clippy::option_option, reason = "an argument that is absent, unknown or known")]
 fn decimal_type(precision: u8, scale: i8, digits: Option<Option<i64>>) -> DataType {
     let wanted = match digits {
@@ -119,13 +143,13 @@ fn decimal_type(precision: u8, scale: i8, digits: Option<Option<i64>>) -> DataTy
         Some(None) => i64::from(scale).max(0),
         Some(Some(digits)) => digits.clamp(0, DIGITS_MAX - 1),
     };
-    // A carry makes one digit more: 9.9 is 10.
+    // Rounding can add a digit: 9.9 becomes 10.
     let whole = i64::from(precision) - i64::from(scale) + 1;
     let precision = (whole + wanted).clamp(wanted.max(1), DIGITS_MAX);
     DataType::Decimal128(precision as u8, wanted as i8)
 }
 
-/// A value of `from` digits behind the point, rounded to `digits`, as one of `to`.
+/// Rounds an unscaled value of scale `from` to `digits` digits after the point, and returns it with the scale `to`.
 fn rounded(value: i128, from: i64, digits: i64, to: i64, truncates: bool) -> Option<i128> {
     let digits = digits.clamp(-DIGITS_MAX, to);
     let cut = from - digits;
@@ -133,7 +157,7 @@ fn rounded(value: i128, from: i64, digits: i64, to: i64, truncates: bool) -> Opt
     if cut <= 0 {
         return value.checked_mul(power(to - from)?);
     }
-    // Of 38 digits nothing is left.
+    // The unit exceeds 38 digits, so nothing of the value remains.
     let Some(unit) = power(cut) else { return Some(0) };
     let (mut quotient, rest) = (value / unit, value % unit);
     if !truncates && rest.unsigned_abs() >= unit.unsigned_abs().div_ceil(2) {

@@ -1,5 +1,6 @@
-//! Texts made of texts, as PostgreSQL has them: `repeat`, `lpad`, `rpad`, `replace`, `concat`, `array_to_string` and their
-//! kin; `split_part` and `string_to_array`; `to_hex` and `md5`. What they make is bounded before it is made.
+//! Functions that build texts, as in PostgreSQL: `repeat`, `lpad`, `rpad`, `replace`, `concat`, `concat_ws`,
+//! `array_to_string`, `split_part`, `string_to_array`, `to_hex` and `md5`. The size of a result is checked before it is
+//! built.
 
 use std::sync::Arc;
 
@@ -24,7 +25,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         Form::new(&[Text, BigInt, Text], Text, |columns| padded(columns, Side::Right)),
     ];
     static REPLACE: &[Form] = &[Form::new(&[Text, Text, Text], Text, replaced)];
-    // The planner makes texts of the values.
+    // The planner has converted the values to texts.
     static CONCAT: &[Form] = &[Form::repeated(&[Any], Text, concatenated)];
     static CONCAT_WITH: &[Form] = &[Form::repeated(&[Text, Any], Text, joined_values)];
     static TWO: &[Form] = &[Form::new(&[Text, Text], Text, chained)];
@@ -50,7 +51,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     ])
 }
 
-/// Makes a text of each row without NULL.
+/// Builds a text for each row without NULL.
 fn made(columns: &[ArrayRef], mut one: impl FnMut(&mut Texts, usize) -> Result<()>) -> Result<ArrayRef> {
     let rows = columns[0].len();
     let mut texts = Texts::with_rows(rows);
@@ -85,7 +86,7 @@ fn padded(columns: &[ArrayRef], side: Side) -> Result<ArrayRef> {
     })
 }
 
-/// Filled up, or cut, to `length` characters.
+/// Pads or cuts a text to `length` characters.
 fn pad(out: &mut Texts, text: &str, length: usize, fill: &str, side: Side) -> Result<()> {
     let missing = length.saturating_sub(text.chars().count());
     if missing == 0 || fill.is_empty() {
@@ -115,13 +116,13 @@ fn replaced(columns: &[ArrayRef]) -> Result<ArrayRef> {
     })
 }
 
-/// Both texts, one behind the other.
+/// `||`: concatenates two texts.
 fn chained(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (left, right) = (texts_of(&columns[0]), texts_of(&columns[1]));
     made(columns, |out, row| out.push(left.value(row)).and_then(|()| out.push(right.value(row))))
 }
 
-/// All values, but for NULLs.
+/// `concat`: all values without NULLs.
 fn concatenated(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let values: Vec<_> = columns.iter().map(texts_of).collect();
     let mut texts = Texts::with_rows(columns[0].len());
@@ -134,7 +135,7 @@ fn concatenated(columns: &[ArrayRef]) -> Result<ArrayRef> {
     texts.finish()
 }
 
-/// All values but the first, which stands between them, but for NULLs.
+/// `concat_ws`: all values without NULLs, with the first argument between them.
 fn joined_values(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (delimiters, values) = (texts_of(&columns[0]), columns[1..].iter().map(texts_of).collect::<Vec<_>>());
     made(&columns[..1], |out, row| {
@@ -153,8 +154,8 @@ fn join<'a>(out: &mut Texts, values: impl Iterator<Item = &'a str>, delimiter: &
     Ok(())
 }
 
-/// Elements of an array of texts, which the planner has made of others, with a delimiter between them. NULL is left out,
-/// or stands as the third argument.
+/// `array_to_string`: the elements with a delimiter between them. The planner has converted the array to one of texts.
+/// A NULL is left out, or replaced by the third argument.
 fn joined(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let (lists, delimiters) = (columns[0].as_list::<i32>(), texts_of(&columns[1]));
     let nulls = columns.get(2).map(texts_of);
@@ -177,10 +178,10 @@ fn split_part<'a>(text: &'a str, delimiter: &str, number: i64) -> Result<&'a str
         return exec_err!("field position must not be zero");
     };
     let part = match (delimiter.is_empty() || text.is_empty(), number < 0) {
-        // Without a delimiter the text is its only part.
+        // With an empty delimiter or text, the whole text is the only part.
         (true, _) => (place == 0).then_some(text),
         (false, false) => text.split(delimiter).nth(place),
-        // Not from behind: overlapping delimiters are found from the front.
+        // `rsplit` would not do: it finds overlapping delimiters from the end.
         (false, true) => {
             let parts: Vec<_> = text.split(delimiter).collect();
             parts.len().checked_sub(place.saturating_add(1)).map(|place| parts[place])
@@ -208,7 +209,7 @@ fn to_arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new(arrays.finish()))
 }
 
-/// Cut at the delimiter; without one into characters. An empty text has no parts.
+/// Splits a text at the delimiter, or into characters if the delimiter is NULL. An empty text has no parts.
 fn each_part(text: &str, delimiter: Option<&str>, mut take: impl FnMut(&str)) {
     match delimiter {
         _ if text.is_empty() => {}

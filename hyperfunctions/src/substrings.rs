@@ -1,5 +1,5 @@
-//! Parts of texts and bytes by position: `substr`, `substring`, `overlay`; their `length`; and `chr`. Positions count
-//! characters of a text, from 1.
+//! Parts of texts and bytes by position: `substr`, `substring`, `overlay`, `left`, `right`. Also `length` and `chr`.
+//! Positions in a text count characters, from 1.
 
 use std::sync::Arc;
 
@@ -24,10 +24,21 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     ];
     static LENGTH: &[Form] = &[Form::new(&[Text], Integer, lengths), Form::new(&[Bytes], Integer, lengths)];
     static CHARACTER: &[Form] = &[Form::new(&[Integer], Text, characters)];
-    of_forms(&[("substr", PART), ("substring", PART), ("overlay", OVERLAY), ("length", LENGTH), ("chr", CHARACTER)])
+    static LEFT: &[Form] = &[Form::new(&[Text, Integer], Text, |columns| ends(columns, left))];
+    static RIGHT: &[Form] = &[Form::new(&[Text, Integer], Text, |columns| ends(columns, right))];
+    of_forms(&[
+        ("substr", PART),
+        ("substring", PART),
+        ("overlay", OVERLAY),
+        ("length", LENGTH),
+        ("chr", CHARACTER),
+        ("left", LEFT),
+        ("right", RIGHT),
+    ])
 }
 
-/// What is taken of a value: from the position `start` on, which may lie before its beginning, up to the one before `end`.
+/// A part of a value, from the position `start` up to the one before `end`. `start` may lie before the beginning of the
+/// value.
 #[derive(Clone, Copy, Debug, PartialEq)]
 struct Part {
     start: i64,
@@ -44,14 +55,14 @@ impl Part {
         }
     }
 
-    /// Of `row`, by the columns behind that of the values.
+    /// The part for a row, from the arguments after the value.
     fn of(columns: &[ArrayRef], row: usize) -> Result<Self> {
         let number = |column: &ArrayRef| column.as_primitive::<Int32Type>().value(row);
         let [_, start, length @ ..] = columns else { return internal_err!("a part without a start") };
         Self::try_new(number(start), length.first().map(number))
     }
 
-    /// How many are passed over, and how many are taken.
+    /// Number of characters before the part, and number of characters in it.
     fn counts(self) -> (usize, usize) {
         let first = self.start.max(1);
         let count = |number: i64| usize::try_from(number).unwrap_or(0);
@@ -72,16 +83,42 @@ impl Part {
     }
 }
 
-/// The byte where a character begins, the first one being number 0; the end of the text if it has not so many.
+/// The byte position of a character, counted from 0; the end of the text if it is shorter.
 fn place_of(text: &str, character: usize) -> usize {
     if character >= text.len() {
         return text.len();
     }
-    // Of ASCII characters each is a byte.
+    // In ASCII text, each character is one byte.
     if text.as_bytes()[..character].is_ascii() {
         return character;
     }
     text.char_indices().nth(character).map_or(text.len(), |(place, _)| place)
+}
+
+fn ends(columns: &[ArrayRef], end: fn(&str, i32) -> &str) -> Result<ArrayRef> {
+    let (texts, counts) = (texts_of(&columns[0]), columns[1].as_primitive::<Int32Type>());
+    let one = |(text, count): (Option<_>, Option<_>)| text.zip(count).map(|(text, count)| end(text, count));
+    Ok(Arc::new(texts.iter().zip(counts).map(one).collect::<StringArray>()))
+}
+
+/// The first `count` characters. A negative `count` leaves out that many at the end.
+fn left(text: &str, count: i32) -> &str {
+    &text[..border(text, count)]
+}
+
+/// The last `count` characters. A negative `count` leaves out that many at the beginning.
+fn right(text: &str, count: i32) -> &str {
+    if count == 0 { "" } else { &text[border(text, count.saturating_neg())..] }
+}
+
+/// The byte position after the first `count` characters. For a negative `count`, the position before that many
+/// characters at the end.
+fn border(text: &str, count: i32) -> usize {
+    let characters = count.unsigned_abs() as usize;
+    if count >= 0 {
+        return place_of(text, characters);
+    }
+    text.char_indices().rev().nth(characters - 1).map_or(0, |(place, _)| place)
 }
 
 fn text_parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -115,7 +152,7 @@ fn overlaid(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new((0..texts.len()).map(one).collect::<Result<StringArray>>()?))
 }
 
-/// `patch` in the place of `length` characters from `start` on, else of as many as it has.
+/// Replaces `length` characters from `start` on by `patch`. Without a length, as many characters as `patch` has.
 fn overlay(text: &str, patch: &str, start: i32, length: Option<i32>) -> Result<String> {
     if start <= 0 {
         return exec_err!("negative substring length not allowed");
@@ -128,7 +165,7 @@ fn overlay(text: &str, patch: &str, start: i32, length: Option<i32>) -> Result<S
 }
 
 fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    // A value of an array with 32-bit offsets is no longer than they tell.
+    // An array has 32-bit offsets, so the length of a value fits an i32.
     let lengths: Int32Array = match columns[0].data_type() {
         DataType::Binary => columns[0].as_binary::<i32>().iter().map(|v| v.map(|v| v.len() as i32)).collect(),
         _ => texts_of(&columns[0]).iter().map(|text| text.map(|text| text.chars().count() as i32)).collect(),
@@ -154,6 +191,13 @@ fn character(code: i32) -> Result<String> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn ends_of_texts_count_characters_from_either_side() {
+        assert_eq!((left("éàü", 2), left("éàü", -1), left("ab", 5), left("ab", -5)), ("éà", "éà", "ab", ""));
+        assert_eq!((right("éàü", 2), right("éàü", -1), right("ab", 5), right("ab", -5)), ("àü", "àü", "ab", ""));
+        assert_eq!((left("ab", 0), right("ab", 0), right("ab", i32::MIN)), ("", "", ""));
+    }
 
     #[test]
     fn parts_are_counted_in_characters() {

@@ -1,31 +1,34 @@
-//! `sum` and `avg` with PostgreSQL's types: `sum(bigint)` and `avg` of integers are numeric, so that no sum can overflow
-//! silently and no average loses digits.
+//! `sum` and `avg` with PostgreSQL's types: `sum(bigint)` and `avg` of integers are numeric, so that no sum can
+//! overflow silently and no average loses digits.
 //!
 //! | argument | sum | avg |
 //! |---|---|---|
-//! | smallint, integer | bigint | numeric, 16 digits behind the point |
-//! | bigint | numeric | numeric, 10 digits behind the point |
-//! | numeric | numeric of its scale | numeric, at least 16 digits where they fit |
+//! | smallint, integer | bigint | numeric |
+//! | bigint | numeric | numeric |
+//! | numeric | numeric of its scale | numeric |
 //! | real, double precision | double precision | double precision |
-//! | interval | interval | - |
+//! | interval | interval | interval |
+//!
+//! The average of a numeric has the digits that PostgreSQL's quotient of sum and count has: it is a numeric without
+//! limits. The planner makes a real of the sum of reals.
 
-use arrow::datatypes::{DataType, Field, FieldRef};
+use arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit};
 use datafusion::common::{Result, plan_err};
 use datafusion::functions_aggregate::{average, sum};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, Signature, Volatility};
 
-use crate::averages::{Division, Rounded, RoundedGroups};
+use crate::averages::{Divided, DividedGroups};
+use crate::distinct_sums::{DistinctSum, state_type};
+use crate::interval_sums::{IntervalSum, is_of_intervals};
+use crate::numeric_sums::{NumericSum, NumericSums, SlidingSum};
+use crate::numerics::UNLIMITED;
 use crate::wide_sums::{WideSum, WideSums, wide_type};
 
-const DIGITS_MAX: u8 = 38;
-/// What DataFusion's avg adds to the scale of its argument.
-const AVG_SCALE: i8 = 4;
-/// Digits behind the point that PostgreSQL shows for averages of small numbers, less the four.
-const AVG_ARGUMENT_SCALE: i8 = 12;
+const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 
-/// DataFusion's sum behind PostgreSQL's coercions.
+/// DataFusion's `sum` with PostgreSQL's coercions.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Sum {
     inner: sum::Sum,
@@ -38,7 +41,7 @@ impl Default for Sum {
     }
 }
 
-/// DataFusion's avg behind PostgreSQL's coercions.
+/// DataFusion's `avg` with PostgreSQL's coercions.
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct Avg {
     inner: average::Avg,
@@ -54,12 +57,12 @@ impl Default for Avg {
 fn coerce_sum(argument: &DataType) -> Option<DataType> {
     Some(match argument {
         DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => DataType::Int64,
-        // An int8 comes as a numeric already: here it may be an int4 that was coerced before.
+        // A bigint has already become a numeric here, so this is an integer that was coerced before.
         DataType::Int64 => DataType::Int64,
         DataType::UInt32 | DataType::UInt64 => DataType::Decimal128(28, 0),
         DataType::Float16 | DataType::Float32 | DataType::Float64 => DataType::Float64,
-        DataType::Decimal128(precision, scale) => DataType::Decimal128(*precision, *scale),
-        DataType::Interval(_) | DataType::Duration(_) => argument.clone(),
+        DataType::Decimal128(..) | &UNLIMITED => argument.clone(),
+        DataType::Interval(_) | DataType::Duration(_) => INTERVAL,
         DataType::Null => DataType::Float64,
         _ => return None,
     })
@@ -68,19 +71,12 @@ fn coerce_sum(argument: &DataType) -> Option<DataType> {
 fn coerce_avg(argument: &DataType) -> Option<DataType> {
     Some(match argument {
         DataType::Int8 | DataType::Int16 | DataType::Int32 | DataType::UInt8 | DataType::UInt16 => {
-            DataType::Decimal128(10 + AVG_ARGUMENT_SCALE as u8, AVG_ARGUMENT_SCALE)
+            DataType::Decimal128(10, 0)
         }
-        // 20 digits before the point and 6 behind it leave the sum 12 digits of rows.
-        DataType::Int64 | DataType::UInt32 | DataType::UInt64 => DataType::Decimal128(26, 6),
+        DataType::Int64 | DataType::UInt32 | DataType::UInt64 => DataType::Decimal128(20, 0),
         DataType::Float16 | DataType::Float32 | DataType::Float64 | DataType::Null => DataType::Float64,
-        DataType::Decimal128(precision, scale) => {
-            let more = (AVG_ARGUMENT_SCALE - scale).max(0) as u8;
-            if precision + more + AVG_SCALE as u8 <= DIGITS_MAX - 4 {
-                DataType::Decimal128(precision + more, (*scale).max(AVG_ARGUMENT_SCALE))
-            } else {
-                argument.clone()
-            }
-        }
+        DataType::Interval(_) | DataType::Duration(_) => INTERVAL,
+        DataType::Decimal128(..) | &UNLIMITED => argument.clone(),
         _ => return None,
     })
 }
@@ -95,23 +91,58 @@ fn coerce_one(name: &str, types: &[DataType], coerce: fn(&DataType) -> Option<Da
     plan_err!("function {name}({}) does not exist", types.join(", "))
 }
 
-/// What rounds an average of numerics.
-fn division_of(args: &AccumulatorArgs) -> Option<Division> {
-    if args.is_distinct { None } else { Division::of_type(args.return_field.data_type()) }
+/// How an aggregate is calculated.
+enum Way {
+    Intervals,
+    /// Distinct values, kept as numerics without limits.
+    Distinct,
+    /// Numerics without limits.
+    Unlimited,
+    /// A sum whose intermediate values may not fit: the type of the result, and the wider type of the state.
+    Wide {
+        narrow: DataType,
+        wide: DataType,
+    },
+    /// An average as the quotient of the sum and count that DataFusion collects.
+    Divided,
+    DataFusion,
 }
 
-/// Types of a sum that may not fit on its way, as a result and as a state.
-fn wide_of(sum: &FieldRef, of: &[FieldRef], is_distinct: bool) -> Option<(DataType, DataType)> {
-    let wide = wide_type(of.first()?.data_type()).filter(|_| !is_distinct)?;
-    Some((sum.data_type().clone(), wide))
+impl Way {
+    fn of(result: &FieldRef, of: &[FieldRef], is_distinct: bool) -> Self {
+        let is_unlimited = *result.data_type() == UNLIMITED;
+        let Some(argument) = of.first().map(|field| field.data_type()) else { return Self::DataFusion };
+        match wide_type(argument).filter(|_| !is_distinct) {
+            _ if is_of_intervals(of) => Self::Intervals,
+            _ if is_unlimited && is_distinct => Self::Distinct,
+            _ if is_unlimited && *argument == UNLIMITED => Self::Unlimited,
+            _ if is_unlimited => Self::Divided,
+            Some(wide) => Self::Wide { narrow: result.data_type().clone(), wide },
+            None => Self::DataFusion,
+        }
+    }
+
+    fn of_args(args: &AccumulatorArgs) -> Self {
+        Self::of(&args.return_field, args.expr_fields, args.is_distinct)
+    }
 }
 
-fn never_wide(_: &FieldRef, _: &[FieldRef], _: bool) -> Option<(DataType, DataType)> {
-    None
+/// The type of an average, given the type that DataFusion would return.
+fn average_type(inner: DataType) -> DataType {
+    if inner.is_decimal() { UNLIMITED } else { inner }
 }
 
 macro_rules! delegate {
-    ($aggregate:ident, $name:literal, $coerce:ident, $wide:expr, $division:expr) => {
+    ($aggregate:ident, $name:literal, $coerce:ident, $returns:expr, $is_average:literal) => {
+        impl $aggregate {
+            /// Replaces the result type by DataFusion's own, since its accumulators accept no other.
+            fn with_inner_type<'a>(&self, args: AccumulatorArgs<'a>) -> Result<AccumulatorArgs<'a>> {
+                let types: Vec<DataType> = args.expr_fields.iter().map(|field| field.data_type().clone()).collect();
+                let field = Field::new(args.return_field.name(), self.inner.return_type(&types)?, true);
+                Ok(AccumulatorArgs { return_field: field.into(), ..args })
+            }
+        }
+
         impl AggregateUDFImpl for $aggregate {
             fn name(&self) -> &str {
                 $name
@@ -126,44 +157,67 @@ macro_rules! delegate {
             }
 
             fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-                self.inner.return_type(types)
+                match types.first() {
+                    Some(&INTERVAL) => Ok(INTERVAL),
+                    Some(&UNLIMITED) => Ok(UNLIMITED),
+                    _ => Ok(($returns)(self.inner.return_type(types)?)),
+                }
             }
 
             fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-                if let Some((narrow, wide)) = $wide(&args.return_field, args.expr_fields, args.is_distinct) {
-                    return Ok(Box::new(WideSum::new(narrow, wide)));
-                }
-                rounded($division(&args), self.inner.accumulator(args)?)
+                Ok(match Way::of_args(&args) {
+                    Way::Intervals => Box::new(IntervalSum::try_new($is_average, args.is_distinct)?),
+                    Way::Distinct => Box::new(DistinctSum::new($is_average)),
+                    Way::Unlimited => Box::new(NumericSum::new($is_average)),
+                    Way::Wide { narrow, wide } => Box::new(WideSum::new(narrow, wide)),
+                    Way::Divided => Box::new(Divided(self.inner.accumulator(self.with_inner_type(args)?)?)),
+                    Way::DataFusion => self.inner.accumulator(args)?,
+                })
             }
 
             fn state_fields(&self, args: StateFieldsArgs) -> Result<Vec<FieldRef>> {
-                if let Some((_, wide)) = $wide(&args.return_field, args.input_fields, args.is_distinct) {
-                    return Ok(vec![Field::new(format_state_name(args.name, $name), wide, true).into()]);
-                }
-                self.inner.state_fields(args)
+                let field =
+                    |name: &str, data_type| Field::new(format_state_name(args.name, name), data_type, true).into();
+                Ok(match Way::of(&args.return_field, args.input_fields, args.is_distinct) {
+                    Way::Intervals => IntervalSum::state_fields(&args),
+                    Way::Distinct => vec![field($name, state_type())],
+                    Way::Unlimited => vec![field("count", DataType::UInt64), field($name, UNLIMITED)],
+                    Way::Wide { wide, .. } => vec![field($name, wide)],
+                    Way::Divided | Way::DataFusion => self.inner.state_fields(args)?,
+                })
             }
 
             fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
-                self.inner.groups_accumulator_supported(args)
+                match Way::of_args(&args) {
+                    Way::Intervals | Way::Distinct => false,
+                    Way::Unlimited | Way::Wide { .. } => true,
+                    Way::Divided => {
+                        self.with_inner_type(args).is_ok_and(|args| self.inner.groups_accumulator_supported(args))
+                    }
+                    Way::DataFusion => self.inner.groups_accumulator_supported(args),
+                }
             }
 
             fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
-                if let Some((narrow, wide)) = $wide(&args.return_field, args.expr_fields, args.is_distinct) {
-                    return Ok(Box::new(WideSums::new(narrow, wide)));
-                }
-                let division = $division(&args);
-                let inner = self.inner.create_groups_accumulator(args)?;
-                Ok(match division {
-                    Some(division) => Box::new(RoundedGroups { inner, division }),
-                    None => inner,
+                Ok(match Way::of_args(&args) {
+                    Way::Unlimited => Box::new(NumericSums::new($is_average)),
+                    Way::Wide { narrow, wide } => Box::new(WideSums::new(narrow, wide)),
+                    Way::Divided => {
+                        Box::new(DividedGroups(self.inner.create_groups_accumulator(self.with_inner_type(args)?)?))
+                    }
+                    _ => self.inner.create_groups_accumulator(args)?,
                 })
             }
 
             fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
-                if let Some((narrow, wide)) = $wide(&args.return_field, args.expr_fields, args.is_distinct) {
-                    return Ok(Box::new(WideSum::new(narrow, wide)));
-                }
-                rounded($division(&args), self.inner.create_sliding_accumulator(args)?)
+                Ok(match Way::of_args(&args) {
+                    Way::Unlimited => Box::new(SlidingSum::new($is_average)),
+                    Way::Divided => {
+                        Box::new(Divided(self.inner.create_sliding_accumulator(self.with_inner_type(args)?)?))
+                    }
+                    Way::DataFusion => self.inner.create_sliding_accumulator(args)?,
+                    _ => self.accumulator(args)?,
+                })
             }
 
             fn reverse_expr(&self) -> ReversedUDAF {
@@ -177,15 +231,8 @@ macro_rules! delegate {
     };
 }
 
-fn rounded(division: Option<Division>, inner: Box<dyn Accumulator>) -> Result<Box<dyn Accumulator>> {
-    Ok(match division {
-        Some(division) => Box::new(Rounded { inner, division }),
-        None => inner,
-    })
-}
-
-delegate!(Sum, "sum", coerce_sum, wide_of, |_: &AccumulatorArgs| None);
-delegate!(Avg, "avg", coerce_avg, never_wide, division_of);
+delegate!(Sum, "sum", coerce_sum, std::convert::identity, false);
+delegate!(Avg, "avg", coerce_avg, average_type, true);
 
 #[cfg(test)]
 mod tests {
@@ -203,10 +250,9 @@ mod tests {
         };
         assert_eq!(sum(DataType::Int32), DataType::Int64);
         assert_eq!(sum(DataType::Int64), DataType::Int64, "of an int8 the planner makes a numeric before");
-        assert_eq!(avg(DataType::Int32), DataType::Decimal128(26, 16));
-        assert_eq!(avg(DataType::Int64), DataType::Decimal128(30, 10));
-        assert_eq!(avg(DataType::Decimal128(12, 2)), DataType::Decimal128(26, 16));
-        assert_eq!(avg(DataType::Decimal128(38, 16)), DataType::Decimal128(38, 20));
+        for argument in [DataType::Int32, DataType::Int64, DataType::Decimal128(12, 2), UNLIMITED] {
+            assert_eq!(avg(argument), UNLIMITED);
+        }
         assert_eq!(avg(DataType::Float32), DataType::Float64);
         assert!(Sum::default().coerce_types(&[DataType::Utf8]).is_err());
     }

@@ -1,4 +1,4 @@
-//! `format`: a template with arguments in it.
+//! `format`: inserts arguments into a template.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::made::Texts;
 use crate::quoting::{quote_identifier, quote_literal};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    // The planner makes texts of the values.
+    // The planner has converted the arguments to texts.
     static FORMAT: &[Form] =
         &[Form::new(&[Kind::Text], Kind::Text, formats), Form::repeated(&[Kind::Text, Kind::Any], Kind::Text, formats)];
     of_forms(&[("format", FORMAT)])
@@ -34,16 +34,17 @@ fn formats(columns: &[ArrayRef]) -> Result<ArrayRef> {
     made.finish()
 }
 
-/// One `%...` of a template.
+/// One `%...` specifier of a template.
 struct Place {
     argument: usize,
     width: usize,
-    /// Filled up behind.
+    /// Whether the value is padded on its right.
     is_left: bool,
     kind: char,
 }
 
-/// `%s`, `%I` and `%L` with positions, widths and a `-` that puts the filling behind.
+/// Writes a template with `%s`, `%I` and `%L`. Specifiers may have a position, a width, and a `-` for padding on the
+/// right.
 fn format(out: &mut Texts, template: &str, arguments: &[Option<&str>]) -> Result<()> {
     let (mut rest, mut next) = (template, 0);
     while let Some((before, behind)) = rest.split_once('%') {
@@ -61,7 +62,7 @@ fn format(out: &mut Texts, template: &str, arguments: &[Option<&str>]) -> Result
     out.push(rest)
 }
 
-/// `next`: the argument that is taken where no position is given.
+/// Reads a specifier. `next`: the argument that is used if no position is given.
 fn take_place(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> Result<Place> {
     let position = take_position(rest);
     let is_left = rest.starts_with('-');
@@ -79,7 +80,7 @@ fn take_place(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> 
     Ok(Place { argument, width: width.unsigned_abs() as usize, is_left: is_left || width < 0, kind })
 }
 
-/// `2$`
+/// Reads a position, such as `2$`.
 fn take_position(rest: &mut &str) -> Option<usize> {
     let (number, behind) = leading_number(rest)?;
     *rest = behind.strip_prefix('$')?;
@@ -91,7 +92,7 @@ fn leading_number(text: &str) -> Option<(usize, &str)> {
     Some((text[..end].parse().ok()?, &text[end..]))
 }
 
-/// A width, `*` for one that is an argument; negative for a filling behind.
+/// Reads a width; `*` takes it from an argument. A negative width pads on the right.
 fn take_width(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> Result<i64> {
     let Some(behind) = rest.strip_prefix('*') else {
         let Some((width, behind)) = leading_number(rest) else { return Ok(0) };

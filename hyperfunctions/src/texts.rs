@@ -1,5 +1,5 @@
-//! varchar(n) and char(n) in expressions: casts cut to the length, and a char(n), which is held without the spaces at its
-//! end, is padded where PostgreSQL looks at them.
+//! varchar(n) and char(n) in expressions. Casts cut a text to its length. A char(n) is stored without trailing spaces,
+//! and padded wherever PostgreSQL takes them into account.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,7 +19,7 @@ enum Kind {
     Varchar,
     /// `text::char(n)`
     Char,
-    /// A char(n) with its spaces, as text.
+    /// A char(n) with its trailing spaces, as text.
     Pad,
 }
 
@@ -37,7 +37,7 @@ static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
     [Kind::Varchar, Kind::Char, Kind::Pad].into_iter().map(function).collect()
 });
 
-/// All of them.
+/// All functions of this module.
 #[must_use]
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
     FUNCTIONS.clone()
@@ -47,7 +47,8 @@ fn call(kind: Kind, text: Expr, length: u32) -> Expr {
     FUNCTIONS[kind as usize].call(vec![text, lit(i64::from(length))])
 }
 
-/// A text as varchar(n) or char(n), cut to its length as an explicit cast does. Types without a length: the text itself.
+/// Casts a text to varchar(n) or char(n), which cuts it to the length. For types without a length, returns the text
+/// itself.
 #[must_use]
 pub fn cast_text(text: Expr, sql_type: &SqlType) -> Expr {
     match sql_type {
@@ -57,7 +58,7 @@ pub fn cast_text(text: Expr, sql_type: &SqlType) -> Expr {
     }
 }
 
-/// A char(n) with the spaces that fill it.
+/// A char(n) padded with spaces to its length.
 #[must_use]
 pub fn pad_char(text: Expr, length: u32) -> Expr {
     call(Kind::Pad, text, length)

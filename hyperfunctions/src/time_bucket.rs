@@ -67,7 +67,7 @@ impl ScalarUDFImpl for TimeBucket {
     }
 
     fn output_ordering(&self, inputs: &[ExprProperties]) -> Result<SortProperties> {
-        // With a zone, the hour that a clock change repeats is out of order.
+        // With a time zone, the order is lost in the hour that a clock change repeats.
         match inputs {
             [width, time] if width.sort_properties == SortProperties::Singleton => Ok(time.sort_properties),
             _ => Ok(SortProperties::Unordered),
@@ -103,7 +103,7 @@ fn scalars(args: &[ColumnarValue]) -> Option<Vec<ScalarValue>> {
     args.iter().map(scalar).collect()
 }
 
-fn is_text(data_type: &DataType) -> bool {
+pub(crate) fn is_text(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Utf8 | DataType::Utf8View | DataType::LargeUtf8 | DataType::Null)
 }
 
@@ -111,7 +111,7 @@ fn is_interval(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Interval(_) | DataType::Duration(_))
 }
 
-fn coerce(arg_types: &[DataType]) -> Option<Vec<DataType>> {
+pub(crate) fn coerce(arg_types: &[DataType]) -> Option<Vec<DataType>> {
     let (width, time, rest) = match arg_types {
         [width, time, rest @ ..] if rest.len() <= 3 => (width, time, rest),
         _ => return None,
@@ -181,7 +181,7 @@ fn bucket_times(args: &[ColumnarValue], rows: usize) -> Result<ArrayRef> {
     let times = args[1].to_array(rows)?;
     let others: Vec<&ColumnarValue> =
         args.iter().enumerate().filter(|(index, _)| *index != 1).map(|(_, a)| a).collect();
-    // Width, origin, offset and zone are constants in all but odd queries: worked out once then.
+    // Width, origin, offset and zone are constants in nearly all queries. Then they are evaluated only once.
     if let Some(constants) = others.iter().map(|arg| scalar_of(arg)).collect::<Option<Vec<_>>>() {
         let buckets = parse_buckets(&constants, times.data_type())?;
         return map_times(&times, |_| Ok(buckets));
@@ -200,7 +200,7 @@ fn scalar_of(arg: &ColumnarValue) -> Option<ScalarValue> {
     }
 }
 
-/// Every argument but the time. `None`: one that makes the result NULL is NULL.
+/// Parses all arguments except the time. `None` if an argument is NULL and makes the result NULL.
 fn parse_buckets(values: &[ScalarValue], time_type: &DataType) -> Result<Option<Buckets>> {
     let Some(width) = interval_of(&values[0]) else { return Ok(None) };
     let width = Width::try_new(width)?;
@@ -219,7 +219,7 @@ fn parse_buckets(values: &[ScalarValue], time_type: &DataType) -> Result<Option<
                     zone.ok_or_else(|| DataFusionError::Execution(format!("time zone \"{name}\" not recognized")))?,
                 );
             }
-            // Origin and offset behind a time zone may be left NULL; elsewhere the function is strict.
+            // Origin and offset after a time zone may be NULL. Any other NULL makes the result NULL.
             value if value.is_null() && index > 0 => {}
             value if value.is_null() => return Ok(None),
             ScalarValue::IntervalMonthDayNano(offset) => buckets.offset = *offset,
@@ -326,7 +326,7 @@ mod tests {
         check(vec![interval(0, 0, 5), time()], "2013-01-02 15:45");
         check(vec![interval(0, 7, 0), time()], "2012-12-31 00:00");
         check(vec![interval(1, 0, 0), time()], "2013-01-01 00:00");
-        // Months count from January 2000: 155 of the 156 since then make whole buckets.
+        // Months count from January 2000. 155 of the 156 months since then fill whole buckets.
         check(vec![interval(5, 0, 0), time()], "2012-12-01 00:00");
         check(vec![interval(0, 7, 0), time(), interval(0, 1, 0)], "2013-01-01 00:00");
         check(vec![interval(0, 7, 0), time(), timestamp("2013-01-02 00:00")], "2013-01-02 00:00");

@@ -1,5 +1,5 @@
-//! Times as PostgreSQL computes with them: `timezone`, which is AT TIME ZONE, sums with intervals and differences that
-//! count days, the order of intervals, and the way between dates and timestamps. Infinite times stay infinite.
+//! PostgreSQL's arithmetic of times: `timezone` (AT TIME ZONE), sums with intervals, differences in days, the order of
+//! intervals, and conversions between dates and timestamps. Infinite times stay infinite.
 
 use std::sync::{Arc, LazyLock};
 
@@ -10,11 +10,13 @@ use arrow::datatypes::{
     DataType, Date32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, TimeUnit,
     TimestampMicrosecondType,
 };
+use chrono::FixedOffset;
 use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_proto::time::US_PER_DAY;
 
 use crate::bucket::{add_interval, negate, out_of_range};
+use crate::failures::refusal;
 use crate::zone::Zone;
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
@@ -22,17 +24,19 @@ const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {
-    /// `timezone(zone, timestamptz)` is the zone's local time, `timezone(zone, timestamp)` the other way.
+    /// `timezone(zone, timestamptz)` returns the zone's local time; `timezone(zone, timestamp)` does the reverse.
     Zone,
-    /// `time_difference(a, b)`: days and time.
+    /// `time_difference(a, b)`: days and time between two timestamps.
     Difference,
     /// `interval_multiply(i, factor)`.
     Multiply,
-    /// `interval_order(i)`: a number by which intervals compare, months of 30 days, days of 24 hours.
+    /// `interval_divide(i, divisor)`.
+    Divide,
+    /// `interval_order(i)`: a number by which intervals are compared. A month counts as 30 days, a day as 24 hours.
     Order,
-    /// `time_add(timestamp, interval)`, or with a zone, whose clocks days and months are counted on.
+    /// `time_add(timestamp, interval)`. With a time zone, days and months are added in its local time.
     Add,
-    /// `time_subtract(timestamp, interval)`, likewise.
+    /// `time_subtract(timestamp, interval)`, with the same rules.
     Subtract,
     /// `timestamp_to_date(timestamp)`
     ToDate,
@@ -51,13 +55,23 @@ static FUNCTIONS: LazyLock<Vec<Arc<ScalarUDF>>> = LazyLock::new(|| {
         let signature = Signature::user_defined(Volatility::Immutable);
         Arc::new(ScalarUDF::from(TimeFunction { kind, signature }))
     };
-    [Kind::Zone, Kind::Difference, Kind::Multiply, Kind::Order, Kind::Add, Kind::Subtract, Kind::ToDate, Kind::FromDate]
-        .into_iter()
-        .map(function)
-        .collect()
+    [
+        Kind::Zone,
+        Kind::Difference,
+        Kind::Multiply,
+        Kind::Divide,
+        Kind::Order,
+        Kind::Add,
+        Kind::Subtract,
+        Kind::ToDate,
+        Kind::FromDate,
+    ]
+    .into_iter()
+    .map(function)
+    .collect()
 });
 
-/// All of them.
+/// All functions of this module.
 #[must_use]
 pub fn functions() -> Vec<Arc<ScalarUDF>> {
     FUNCTIONS.clone()
@@ -79,7 +93,7 @@ pub fn time_difference() -> Arc<ScalarUDF> {
     function(Kind::Difference)
 }
 
-/// What intervals compare by.
+/// The number by which intervals are compared.
 #[must_use]
 pub fn interval_order() -> Arc<ScalarUDF> {
     function(Kind::Order)
@@ -89,6 +103,12 @@ pub fn interval_order() -> Arc<ScalarUDF> {
 #[must_use]
 pub fn interval_multiply() -> Arc<ScalarUDF> {
     function(Kind::Multiply)
+}
+
+/// An interval divided by a double precision number.
+#[must_use]
+pub fn interval_divide() -> Arc<ScalarUDF> {
+    function(Kind::Divide)
 }
 
 /// A timestamp plus an interval.
@@ -109,7 +129,7 @@ pub fn timestamp_to_date() -> Arc<ScalarUDF> {
     function(Kind::ToDate)
 }
 
-/// A date's midnight.
+/// Midnight of a date.
 #[must_use]
 pub fn date_to_timestamp() -> Arc<ScalarUDF> {
     function(Kind::FromDate)
@@ -130,6 +150,7 @@ impl ScalarUDFImpl for TimeFunction {
             Kind::Difference => "time_difference",
             Kind::Order => "interval_order",
             Kind::Multiply => "interval_multiply",
+            Kind::Divide => "interval_divide",
             Kind::Add => "time_add",
             Kind::Subtract => "time_subtract",
             Kind::ToDate => "timestamp_to_date",
@@ -143,13 +164,13 @@ impl ScalarUDFImpl for TimeFunction {
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
         match (self.kind, types) {
-            (Kind::Zone, [zone, DataType::Timestamp(_, None)]) if is_text(zone) => {
-                return Ok(vec![DataType::Utf8, TIMESTAMP]);
-            }
-            (Kind::Zone, [zone, time]) if is_text(zone) => {
-                let is_time = matches!(time, DataType::Timestamp(_, Some(_)) | DataType::Date32) || is_text(time);
-                if is_time {
-                    return Ok(vec![DataType::Utf8, timestamptz()]);
+            (Kind::Zone, [zone, time]) if is_text(zone) || matches!(zone, DataType::Interval(_)) => {
+                let zone = if is_text(zone) { DataType::Utf8 } else { INTERVAL };
+                if matches!(time, DataType::Timestamp(_, None)) {
+                    return Ok(vec![zone, TIMESTAMP]);
+                }
+                if matches!(time, DataType::Timestamp(_, Some(_)) | DataType::Date32) || is_text(time) {
+                    return Ok(vec![zone, timestamptz()]);
                 }
             }
             (Kind::Difference, [DataType::Timestamp(_, a), DataType::Timestamp(_, b)])
@@ -159,7 +180,7 @@ impl ScalarUDFImpl for TimeFunction {
                 return Ok(vec![data_type.clone(), data_type]);
             }
             (Kind::Order, [DataType::Interval(_)]) => return Ok(vec![INTERVAL]),
-            (Kind::Multiply, [DataType::Interval(_), factor]) if factor.is_numeric() => {
+            (Kind::Multiply | Kind::Divide, [DataType::Interval(_), factor]) if factor.is_numeric() => {
                 return Ok(vec![INTERVAL, DataType::Float64]);
             }
             (Kind::Add | Kind::Subtract, [DataType::Timestamp(_, zone), DataType::Interval(_)]) => {
@@ -182,7 +203,7 @@ impl ScalarUDFImpl for TimeFunction {
         Ok(match (self.kind, types) {
             (Kind::Zone, [_, DataType::Timestamp(_, None)]) => timestamptz(),
             (Kind::Zone, _) => TIMESTAMP,
-            (Kind::Difference | Kind::Multiply, _) => INTERVAL,
+            (Kind::Difference | Kind::Multiply | Kind::Divide, _) => INTERVAL,
             (Kind::Order, _) => DataType::Decimal128(38, 0),
             (Kind::Add | Kind::Subtract, [time, ..]) => time.clone(),
             (Kind::ToDate, _) => DataType::Date32,
@@ -196,7 +217,7 @@ impl ScalarUDFImpl for TimeFunction {
         let result = match (self.kind, args.args.as_slice()) {
             (Kind::Zone, [zone, time]) => shift(zone, &time.to_array(rows)?)?,
             (Kind::Difference, [left, right]) => difference(&left.to_array(rows)?, &right.to_array(rows)?)?,
-            (Kind::Order, [interval]) => order(&interval.to_array(rows)?)?,
+            (Kind::Order, [interval]) => interval_keys(&interval.to_array(rows)?)?,
             (Kind::Add | Kind::Subtract, [time, interval, zone @ ..]) => {
                 let zone = match zone {
                     [] => None,
@@ -208,7 +229,16 @@ impl ScalarUDFImpl for TimeFunction {
             }
             (Kind::ToDate, [time]) => to_date(&time.to_array(rows)?)?,
             (Kind::FromDate, [date]) => from_date(&date.to_array(rows)?)?,
-            (Kind::Multiply, [interval, factor]) => multiply(&interval.to_array(rows)?, &factor.to_array(rows)?)?,
+            (Kind::Multiply, [interval, factor]) => {
+                scaled(&interval.to_array(rows)?, &factor.to_array(rows)?, multiply_one)?
+            }
+            (Kind::Divide, [interval, divisor]) => {
+                let divisor = divisor.to_array(rows)?;
+                if divisor.as_primitive::<Float64Type>().iter().any(|divisor| divisor == Some(0.0)) {
+                    return exec_err!("division by zero");
+                }
+                scaled(&interval.to_array(rows)?, &divisor, divide_one)?
+            }
             _ => return internal_err!("{} with {} arguments", self.name(), args.args.len()),
         };
         if whole {
@@ -221,6 +251,15 @@ impl ScalarUDFImpl for TimeFunction {
 fn parse_zone(name: &str) -> Result<Zone> {
     let unknown = || DataFusionError::Execution(format!("time zone \"{name}\" not recognized"));
     Zone::parse(name).ok_or_else(unknown)
+}
+
+/// A time zone with this offset from Greenwich.
+fn zone_at(distance: IntervalMonthDayNano) -> Result<Zone> {
+    if distance.months != 0 || distance.days != 0 {
+        return Err(refusal("22023", "interval time zone must not include months or days"));
+    }
+    let east = i32::try_from(distance.nanoseconds / 1_000_000_000).ok().and_then(FixedOffset::east_opt);
+    east.map(Zone::Fixed).ok_or_else(|| refusal("22009", "time zone displacement out of range"))
 }
 
 fn shift(zone: &ColumnarValue, times: &ArrayRef) -> Result<ArrayRef> {
@@ -238,8 +277,20 @@ fn shift(zone: &ColumnarValue, times: &ArrayRef) -> Result<ArrayRef> {
             let zone = parse_zone(name)?;
             times.try_unary(|time| move_one(zone, time))?
         }
+        ColumnarValue::Scalar(ScalarValue::IntervalMonthDayNano(Some(distance))) => {
+            let zone = zone_at(*distance)?;
+            times.try_unary(|time| move_one(zone, time))?
+        }
         ColumnarValue::Scalar(value) if value.is_null() => TimestampMicrosecondArray::new_null(times.len()),
         ColumnarValue::Scalar(other) => return internal_err!("a zone of type {}", other.data_type()),
+        ColumnarValue::Array(distances) if matches!(distances.data_type(), DataType::Interval(_)) => {
+            let rows = distances.as_primitive::<IntervalMonthDayNanoType>().iter().zip(times);
+            let moved = rows.map(|(distance, time)| match (distance, time) {
+                (Some(distance), Some(time)) => move_one(zone_at(distance)?, time).map(Some),
+                _ => Ok(None),
+            });
+            moved.collect::<Result<Vec<_>>>()?.into()
+        }
         ColumnarValue::Array(zones) => {
             let rows = zones.as_string::<i32>().iter().zip(times);
             let moved = rows.map(|(zone, time)| match (zone, time) {
@@ -261,7 +312,7 @@ fn add(times: &ArrayRef, intervals: &ArrayRef, zone: Option<Zone>, subtracts: bo
         let Some(zone) = zone.filter(|_| interval.months != 0 || interval.days != 0) else {
             return add_interval(us, interval);
         };
-        // Days and months on the zone's clocks, hours in time that passes.
+        // Days and months are added in local time, hours in elapsed time.
         let date_part = IntervalMonthDayNano { nanoseconds: 0, ..interval };
         let time_part = IntervalMonthDayNano { months: 0, days: 0, nanoseconds: interval.nanoseconds };
         let local = add_interval(zone.to_local(us)?, date_part)?;
@@ -281,7 +332,7 @@ fn to_date(times: &ArrayRef) -> Result<ArrayRef> {
     let date = |us: i64| match us {
         i64::MIN => i32::MIN,
         i64::MAX => i32::MAX,
-        // Days of any timestamp fit.
+        // The days of any timestamp fit an i32.
         us => us.div_euclid(US_PER_DAY) as i32,
     };
     let dates: Date32Array = times.as_primitive::<TimestampMicrosecondType>().unary(date);
@@ -312,7 +363,7 @@ fn difference(left: &ArrayRef, right: &ArrayRef) -> Result<ArrayRef> {
         }
         let out_of_range = || DataFusionError::Execution("interval out of range".to_owned());
         let us = a.checked_sub(b).ok_or_else(out_of_range)?;
-        // Both parts have the sign of the whole, as after justify_hours.
+        // Days and time have the sign of the whole difference, as after justify_hours.
         let days = i32::try_from(us / US_PER_DAY).map_err(|_| out_of_range())?;
         Ok(Some(IntervalMonthDayNano { months: 0, days, nanoseconds: us % US_PER_DAY * 1000 }))
     };
@@ -320,13 +371,16 @@ fn difference(left: &ArrayRef, right: &ArrayRef) -> Result<ArrayRef> {
     Ok(Arc::new(IntervalMonthDayNanoArray::from(values)))
 }
 
-/// Parts of months become days of a 30-day month, parts of days time (`interval_mul` in timestamp.c).
-fn multiply(intervals: &ArrayRef, factors: &ArrayRef) -> Result<ArrayRef> {
+fn scaled(
+    intervals: &ArrayRef,
+    factors: &ArrayRef,
+    one: fn(IntervalMonthDayNano, f64) -> Option<IntervalMonthDayNano>,
+) -> Result<ArrayRef> {
     let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
     let factors = factors.as_primitive::<Float64Type>();
     let scale = |(interval, factor): (Option<IntervalMonthDayNano>, Option<f64>)| match (interval, factor) {
         (Some(interval), Some(factor)) => {
-            let scaled = multiply_one(interval, factor);
+            let scaled = one(interval, factor);
             scaled.map(Some).ok_or_else(|| DataFusionError::Execution("interval out of range".to_owned()))
         }
         _ => Ok(None),
@@ -335,13 +389,25 @@ fn multiply(intervals: &ArrayRef, factors: &ArrayRef) -> Result<ArrayRef> {
     Ok(Arc::new(IntervalMonthDayNanoArray::from(values)))
 }
 
-fn multiply_one(interval: IntervalMonthDayNano, factor: f64) -> Option<IntervalMonthDayNano> {
+/// An interval times a factor; `None` if it is out of range.
+pub(crate) fn multiply_one(interval: IntervalMonthDayNano, factor: f64) -> Option<IntervalMonthDayNano> {
+    scale_parts(interval, |part| part * factor)
+}
+
+/// An interval divided by a number; `None` if it is out of range.
+pub(crate) fn divide_one(interval: IntervalMonthDayNano, divisor: f64) -> Option<IntervalMonthDayNano> {
+    scale_parts(interval, |part| part / divisor)
+}
+
+/// Scales the parts of an interval. Fractions of months become days, with 30 days per month, and fractions of days
+/// become time (`interval_mul` in timestamp.c).
+fn scale_parts(interval: IntervalMonthDayNano, scale: impl Fn(f64) -> f64) -> Option<IntervalMonthDayNano> {
     const SECONDS_PER_DAY: f64 = 86_400.0;
-    // Beyond microseconds lies only what floats made up.
+    // Digits beyond microseconds are only rounding errors of floats.
     let tidy = |value: f64| (value * 1e6).round_ties_even() / 1e6;
     let whole = |value: f64| (value.abs() <= f64::from(i32::MAX)).then_some(value as i32);
-    let months = f64::from(interval.months) * factor;
-    let days = f64::from(interval.days) * factor;
+    let months = scale(f64::from(interval.months));
+    let days = scale(f64::from(interval.days));
     let (months_whole, mut days_whole) = (whole(months)?, whole(days)?);
     let month_days = tidy((months - f64::from(months_whole)) * 30.0);
     let month_days_whole = month_days.trunc();
@@ -351,12 +417,13 @@ fn multiply_one(interval: IntervalMonthDayNano, factor: f64) -> Option<IntervalM
         seconds %= SECONDS_PER_DAY;
     }
     let days_whole = days_whole.checked_add(month_days_whole as i32)?;
-    let us = ((interval.nanoseconds / 1000) as f64 * factor + seconds * 1e6).round_ties_even();
+    let us = (scale((interval.nanoseconds / 1000) as f64) + seconds * 1e6).round_ties_even();
     let nanoseconds = (us.abs() < 9.2e15).then(|| us as i64 * 1000)?;
     Some(IntervalMonthDayNano { months: months_whole, days: days_whole, nanoseconds })
 }
 
-fn order(intervals: &ArrayRef) -> Result<ArrayRef> {
+/// The numbers by which intervals are compared.
+pub(crate) fn interval_keys(intervals: &ArrayRef) -> Result<ArrayRef> {
     let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
     let nanoseconds = |interval: IntervalMonthDayNano| {
         let days = i128::from(interval.months) * 30 + i128::from(interval.days);
@@ -406,7 +473,7 @@ mod tests {
         // 2024-02-29 00:00
         assert_eq!(result.as_primitive::<TimestampMicrosecondType>().values(), &[i64::MAX, 1_709_164_800_000_000]);
         assert!(add(&times(&[i64::MAX - 1, 0]), &months(1), None, false).is_err());
-        // A day over the clock change is an hour short.
+        // The day of the clock change has only 23 hours.
         let berlin = Zone::parse("Europe/Berlin");
         let day: ArrayRef = Arc::new(IntervalMonthDayNanoArray::from(vec![IntervalMonthDayNano::new(0, 1, 0)]));
         let result = add(&times(&[1_711_839_600_000_000]), &day, berlin, false).unwrap();
@@ -439,7 +506,7 @@ mod tests {
         let interval =
             |days, hours: i64| IntervalMonthDayNano { months: 0, days, nanoseconds: hours * 3_600_000_000_000 };
         let values: ArrayRef = Arc::new(IntervalMonthDayNanoArray::from(vec![interval(1, 0), interval(0, 25)]));
-        let keys = order(&values).unwrap();
+        let keys = interval_keys(&values).unwrap();
         let keys = keys.as_primitive::<arrow::datatypes::Decimal128Type>();
         assert!(keys.value(0) < keys.value(1));
     }

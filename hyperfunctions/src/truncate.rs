@@ -1,4 +1,4 @@
-//! `date_trunc`: infinities stay, and so does the whole range of a timestamp.
+//! `date_trunc`, for the whole range of timestamps. Infinities stay.
 
 use std::sync::Arc;
 
@@ -18,7 +18,7 @@ struct Truncate {
     signature: Signature,
 }
 
-/// The function.
+/// All functions of this module.
 #[must_use]
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     vec![Arc::new(ScalarUDF::from(Truncate { signature: Signature::user_defined(Volatility::Immutable) }))]
@@ -38,7 +38,7 @@ impl ScalarUDFImpl for Truncate {
             && (unit.is_string() || unit.is_null())
         {
             match time_type(time) {
-                // A date is its midnight with time zone, the preferred type of its category.
+                // A date is converted to its midnight as timestamptz, the preferred type of its category.
                 Some(DataType::Date32) => {
                     let timestamptz = DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::from("UTC")));
                     return Ok(vec![DataType::Utf8, timestamptz]);
@@ -98,7 +98,7 @@ impl ScalarUDFImpl for Truncate {
     }
 }
 
-/// Microseconds of a unit that is always as long.
+/// The length of a unit in microseconds, if it is constant.
 fn width_us(unit: Unit) -> Option<i64> {
     Some(match unit {
         Unit::Microsecond => 1,
@@ -110,7 +110,7 @@ fn width_us(unit: Unit) -> Option<i64> {
     })
 }
 
-/// `None`: out of range, or not a unit to cut at.
+/// Truncates a timestamp; `None` if the result is out of range, or the unit is not allowed.
 fn truncate(unit: Unit, us: i64) -> Option<i64> {
     if us == i64::MIN || us == i64::MAX {
         return Some(us);
@@ -128,7 +128,7 @@ fn truncate(unit: Unit, us: i64) -> Option<i64> {
         Unit::Quarter => days_of(year, (month - 1) / 3 * 3 + 1, 1),
         Unit::Year => first(year),
         Unit::Decade => first(year - year.rem_euclid(10)),
-        // Centuries and millennia begin with year 1.
+        // Centuries and millennia begin with a year that ends in 1.
         Unit::Century => first(year - (year - 1).rem_euclid(100)),
         Unit::Millennium => first(year - (year - 1).rem_euclid(1000)),
         _ => return None,

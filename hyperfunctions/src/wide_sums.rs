@@ -1,5 +1,5 @@
-//! Sums of numerics of so many digits that they may pass what a numeric holds: added up with 256 bits, narrowed at the end,
-//! where one that does not fit is an error. DataFusion's own wrap.
+//! Sums of numerics with many digits, which may exceed the range of a numeric. They are added with 256 bits and
+//! converted at the end, where an overflow is an error. DataFusion's own sums would wrap around.
 
 use std::mem::size_of_val;
 use std::sync::Arc;
@@ -11,10 +11,10 @@ use datafusion::common::{DataFusionError, Result, ScalarValue, exec_datafusion_e
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_op::PrimitiveGroupsAccumulator;
 
-/// Digits of numerics of which ten thousand million may be added up with 128 bits.
+/// Most digits with which ten billion values can be added in 128 bits.
 const NARROW_DIGITS_MAX: u8 = 28;
 
-/// The type that a sum of that type is held as; `None`: it fits in any case.
+/// The type in which a sum is kept; `None` if 128 bits always suffice.
 pub(crate) fn wide_type(summed: &DataType) -> Option<DataType> {
     match summed {
         DataType::Decimal128(precision, scale) if *precision > NARROW_DIGITS_MAX => {
@@ -28,13 +28,13 @@ fn narrowed(sum: i256) -> Result<i128> {
     sum.to_i128().ok_or_else(|| exec_datafusion_err!("numeric field overflow"))
 }
 
-/// A sum of all rows, or of those in the frame of a window.
+/// The sum of all rows, or of the frame of a window.
 #[derive(Debug)]
 pub(crate) struct WideSum {
     sum: i256,
-    /// Values that are in it.
+    /// Number of values in the sum.
     count: u64,
-    /// Of the result, and of the state.
+    /// Type of the result; `wide` is the type of the state.
     narrow: DataType,
     wide: DataType,
 }

@@ -1,18 +1,24 @@
-//! `width_bucket` of doubles and of numerics.
+//! `width_bucket` of doubles and numerics, and with an array of limits.
 
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int32Array};
-use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Float64Type, Int32Type, i256};
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, make_comparator};
+use arrow::compute::{SortOptions, cast};
+use arrow::datatypes::{Float64Type, Int32Type};
 use datafusion::common::{Result, exec_err};
 use datafusion::logical_expr::ScalarUDF;
+use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
+use meridian_proto::numeric::Numeric;
 
+use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms};
+use crate::numerics::{Numbers, UNLIMITED, keys, refused};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     static FORMS: &[Form] = &[
-        Form::new(&[Kind::Numeric, Kind::Numeric, Kind::Numeric, Kind::Integer], Kind::Integer, numeric_buckets),
+        Form::new(&[Kind::Exact, Kind::Exact, Kind::Exact, Kind::Integer], Kind::Integer, numeric_buckets),
         Form::new(&[Kind::Double, Kind::Double, Kind::Double, Kind::Integer], Kind::Integer, double_buckets),
+        Form::new(&[Kind::Any, Kind::Array], Kind::Integer, listed_buckets),
     ];
     of_forms(&[("width_bucket", FORMS)])
 }
@@ -29,8 +35,9 @@ fn double_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
     Ok(Arc::new((0..columns[0].len()).map(one).collect::<Result<Int32Array>>()?))
 }
 
-/// One of `count` buckets of equal width, 0 for what lies before them and one more than `count` for what lies behind.
-fn double_bucket(value: f64, low: f64, high: f64, count: i32) -> Result<i32> {
+/// The number of a value's bucket, among `count` buckets of equal width. Values before the first bucket give 0, values
+/// after the last one `count` + 1.
+pub(crate) fn double_bucket(value: f64, low: f64, high: f64, count: i32) -> Result<i32> {
     check_count(count)?;
     if value.is_nan() || low.is_nan() || high.is_nan() {
         return exec_err!("operand, lower bound, and upper bound cannot be NaN");
@@ -48,7 +55,7 @@ fn double_bucket(value: f64, low: f64, high: f64, count: i32) -> Result<i32> {
     if value >= high {
         return behind(count);
     }
-    // Halved: the difference of two finite bounds may be infinite.
+    // The difference of two finite bounds may be infinite, so all terms are halved.
     let share = if (high - low).is_finite() {
         (value - low) / (high - low)
     } else {
@@ -70,57 +77,67 @@ fn behind(count: i32) -> Result<i32> {
 
 fn numeric_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let counts = columns[3].as_primitive::<Int32Type>();
-    let scale = columns[..3].iter().map(scale_of).max().unwrap_or(0);
+    let (value, low, high) = (Numbers::of(&columns[0])?, Numbers::of(&columns[1])?, Numbers::of(&columns[2])?);
     let one = |row: usize| -> Result<Option<i32>> {
         if !all_valid(columns, row) {
             return Ok(None);
         }
-        let [Some(value), Some(low), Some(high)] =
-            [0, 1, 2].map(|column: usize| mantissa(&columns[column], row, scale))
-        else {
-            return exec_err!("numeric value out of range");
-        };
-        numeric_bucket(value, low, high, counts.value(row)).map(Some)
+        numeric_bucket(&value.value(row)?, &low.value(row)?, &high.value(row)?, counts.value(row)).map(Some)
     };
     Ok(Arc::new((0..columns[0].len()).map(one).collect::<Result<Int32Array>>()?))
 }
 
-fn scale_of(column: &ArrayRef) -> i8 {
-    match column.data_type() {
-        DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale) => *scale,
-        _ => 0,
-    }
-}
-
-/// A decimal in units of 10^-`scale`.
-fn mantissa(column: &ArrayRef, row: usize, scale: i8) -> Option<i256> {
-    let value = match column.as_primitive_opt::<Decimal128Type>() {
-        Some(values) => i256::from_i128(values.value(row)),
-        None => column.as_primitive::<Decimal256Type>().value(row),
-    };
-    let up = i256::from_i128(10).checked_pow(u32::try_from(scale - scale_of(column)).ok()?)?;
-    value.checked_mul(up)
-}
-
-fn numeric_bucket(value: i256, low: i256, high: i256, count: i32) -> Result<i32> {
+fn numeric_bucket(value: &Numeric, low: &Numeric, high: &Numeric, count: i32) -> Result<i32> {
     check_count(count)?;
-    if low == high {
-        return exec_err!("lower bound cannot equal upper bound");
+    if [value, low, high].contains(&&Numeric::NaN) {
+        return exec_err!("operand, lower bound, and upper bound cannot be NaN");
     }
-    let (value, low, high) =
-        if low < high { (value, low, high) } else { (value.wrapping_neg(), low.wrapping_neg(), high.wrapping_neg()) };
-    if value < low {
+    if !matches!((low, high), (Numeric::Finite(_), Numeric::Finite(_))) {
+        return exec_err!("lower and upper bounds must be finite");
+    }
+    let width = high.minus(low).map_err(refused)?;
+    let distance = value.minus(low).map_err(refused)?;
+    let (width, distance) = match width.sign() {
+        0 => return exec_err!("lower bound cannot equal upper bound"),
+        1.. => (width, distance),
+        _ => (width.negated(), distance.negated()),
+    };
+    if distance.sign() < 0 {
         return Ok(0);
     }
-    if value >= high {
+    if distance.minus(&width).map_err(refused)?.sign() >= 0 {
         return behind(count);
     }
-    let share = value.wrapping_sub(low).checked_mul(i256::from_i128(count.into()));
-    let bucket = share.and_then(|share| share.checked_div(high.wrapping_sub(low)));
-    match bucket.and_then(i256::to_i128).and_then(|bucket| i32::try_from(bucket).ok()) {
-        Some(bucket) => Ok(bucket + 1),
-        None => exec_err!("numeric value out of range"),
-    }
+    let share = distance.times(&Numeric::of_integer(count.into())).and_then(|share| share.whole_quotient(&width));
+    // The share is below the count, so the bucket fits.
+    let Numeric::Finite(bucket) = share.map_err(refused)? else { return behind(count) };
+    let bucket = bucket.to_i128().and_then(|bucket| i32::try_from(bucket).ok());
+    Ok(bucket.map_or(count, |bucket| bucket + 1))
+}
+
+/// The number of limits that are not above the value. The limits must be sorted.
+fn listed_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let lists = columns[1].as_list::<i32>();
+    let (value_type, limit_type) = (columns[0].data_type(), lists.value_type());
+    let (values, limits) = if [value_type, &limit_type].contains(&&UNLIMITED) {
+        (keys(&columns[0])?, keys(lists.values())?)
+    } else {
+        let common = comparison_coercion(value_type, &limit_type).unwrap_or(limit_type);
+        (cast(&columns[0], &common)?, cast(lists.values(), &common)?)
+    };
+    let compare = make_comparator(&values, &limits, SortOptions::default())?;
+    let offsets = lists.value_offsets();
+    let one = |row: usize| -> Result<Option<i32>> {
+        if !all_valid(columns, row) {
+            return Ok(None);
+        }
+        let places = offsets[row] as usize..offsets[row + 1] as usize;
+        if places.clone().any(|place| limits.is_null(place)) {
+            return Err(refusal("22004", "thresholds array must not contain NULLs"));
+        }
+        Ok(Some(places.take_while(|place| compare(row, *place).is_ge()).count() as i32))
+    };
+    Ok(Arc::new((0..columns[0].len()).map(one).collect::<Result<Int32Array>>()?))
 }
 
 #[cfg(test)]
@@ -136,8 +153,14 @@ mod tests {
         check(10.0, 6);
         assert_eq!(double_bucket(3.0, 10.0, 0.0, 5).unwrap(), 4);
         assert!(double_bucket(1.0, 1.0, 1.0, 5).is_err() && double_bucket(1.0, 0.0, 1.0, 0).is_err());
-        let big = i256::from_i128;
-        assert_eq!(numeric_bucket(big(535), big(2), big(1000), 5).unwrap(), 3);
-        assert_eq!(numeric_bucket(big(1000), big(2), big(1000), 5).unwrap(), 6);
+        let of = |value: i128, low: i128, high: i128| {
+            let [value, low, high] = [value, low, high].map(|tenths| Numeric::of_decimal(tenths, 1));
+            numeric_bucket(&value, &low, &high, 5)
+        };
+        assert_eq!([of(535, 2, 1000), of(1000, 2, 1000), of(1, 2, 1000)].map(Result::unwrap), [3, 6, 0]);
+        assert_eq!((of(9, 10, 0).unwrap(), of(1, 10, 0).unwrap(), of(11, 10, 0).unwrap()), (1, 5, 0));
+        assert!(of(1, 5, 5).is_err());
+        let infinite = numeric_bucket(&Numeric::Infinity, &Numeric::of_integer(0), &Numeric::of_integer(1), 5);
+        assert_eq!(infinite.unwrap(), 6);
     }
 }

@@ -1,13 +1,13 @@
-//! Time zones: names as PostgreSQL takes them, and the way between UTC and a zone's local time.
+//! Time zones: parses their names as PostgreSQL does, and converts between UTC and local time.
 
 use std::collections::HashMap;
 use std::str::FromStr;
 use std::sync::LazyLock;
 
 use chrono::{DateTime, FixedOffset, LocalResult, NaiveDateTime, Offset, TimeDelta, TimeZone};
-use chrono_tz::{TZ_VARIANTS, Tz};
+use chrono_tz::{OffsetName, TZ_VARIANTS, Tz};
 
-/// Zones by their names in small letters.
+/// All zones by their names in lower case.
 static NAMES: LazyLock<HashMap<String, Tz>> =
     LazyLock::new(|| TZ_VARIANTS.iter().map(|zone| (zone.name().to_ascii_lowercase(), *zone)).collect());
 
@@ -21,8 +21,8 @@ pub enum Zone {
 impl Zone {
     pub const UTC: Self = Self::Named(Tz::UTC);
 
-    /// Parses an IANA name in any case, or an offset as AT TIME ZONE reads it: POSIX's, **west** of Greenwich is
-    /// positive, so that `-05:30` is India. `None`: there is no such zone.
+    /// Parses an IANA name in any case, or an offset as in AT TIME ZONE. Offsets follow POSIX: **west** of Greenwich is
+    /// positive, so `-05:30` is India. `None` if there is no such zone.
     #[must_use]
     pub fn parse(name: &str) -> Option<Self> {
         let name = name.trim();
@@ -43,7 +43,7 @@ impl Zone {
         }
     }
 
-    /// Local time, as microseconds since 1970-01-01 00:00 on the zone's clocks. Infinities stay; `None`: out of range.
+    /// Local time, as microseconds since 1970-01-01 00:00 in the zone. Infinities stay; `None` if it is out of range.
     #[must_use]
     pub fn to_local(self, utc_us: i64) -> Option<i64> {
         if utc_us == i64::MIN || utc_us == i64::MAX || self.is_utc() {
@@ -53,8 +53,8 @@ impl Zone {
         utc_us.checked_add(self.offset_at_utc(utc))
     }
 
-    /// The point in time that a local time names. As PostgreSQL has it, a time that a clock change skips is read by the
-    /// offset before the change, one that comes twice by the offset after it.
+    /// The point in time of a local time, as in PostgreSQL. A time that a clock change skips uses the offset before the
+    /// change. A time that occurs twice uses the offset after it.
     #[must_use]
     pub fn to_utc(self, local_us: i64) -> Option<i64> {
         if local_us == i64::MIN || local_us == i64::MAX || self.is_utc() {
@@ -69,6 +69,21 @@ impl Zone {
     pub fn offset_seconds(self, utc_us: i64) -> Option<i32> {
         let utc = DateTime::from_timestamp_micros(utc_us)?.naive_utc();
         Some((self.offset_at_utc(utc) / 1_000_000) as i32)
+    }
+
+    /// Abbreviation of the zone at a point in time, such as `CET`, or its offset if it has none.
+    #[must_use]
+    pub fn name_at(self, utc_us: i64) -> Option<String> {
+        let utc = DateTime::from_timestamp_micros(utc_us)?.naive_utc();
+        if let Self::Named(zone) = self
+            && let Some(name) = zone.offset_from_utc_datetime(&utc).abbreviation()
+        {
+            return Some(name.to_owned());
+        }
+        let seconds = self.offset_seconds(utc_us)?;
+        let (sign, size) = (if seconds < 0 { '-' } else { '+' }, seconds.unsigned_abs());
+        let minutes = if size % 3600 == 0 { String::new() } else { format!(":{:02}", size / 60 % 60) };
+        Some(format!("{sign}{:02}{minutes}", size / 3600))
     }
 
     fn offset_at_utc(self, utc: NaiveDateTime) -> i64 {
@@ -86,7 +101,7 @@ impl Zone {
         };
         let seconds = match zone.offset_from_local_datetime(&local) {
             LocalResult::Single(offset) | LocalResult::Ambiguous(_, offset) => offset.fix().local_minus_utc(),
-            // No gap is wider than a day (Samoa skipped one in 2011).
+            // No gap is longer than a day (Samoa skipped one in 2011).
             LocalResult::None => [3, 25].iter().find_map(|hours| {
                 let before = local.checked_sub_signed(TimeDelta::hours(*hours))?;
                 zone.offset_from_local_datetime(&before).latest().map(|offset| offset.fix().local_minus_utc())

@@ -1,5 +1,5 @@
-//! The first rows of the keys that were seen so far. Batches of which every row is one are held as they came; of others
-//! their first rows are copied, so that no large batch is held for the sake of a few rows.
+//! The first rows of the keys seen so far. A batch that consists of first rows only is kept whole. From any other batch
+//! the first rows are copied, so that a few rows never pin a large batch.
 
 use std::mem;
 use std::sync::Arc;
@@ -12,19 +12,20 @@ use datafusion::common::Result;
 use datafusion::logical_expr::EmitTo;
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::aggregates::group_values::{GroupValues, new_group_values};
-use datafusion::physical_plan::aggregates::order::GroupOrdering;
+use datafusion::physical_plan::aggregates::order::GroupClustering;
 
 use super::KeySort;
 
-/// Rows that are first no longer, beyond as many as there are first ones, and batches, before both are packed.
+/// Limits beyond which the first rows are packed. One is for rows that are no longer first, in excess of the number of
+/// first rows. The other is for batches.
 const STALE_ROWS_MAX: usize = 1024;
 const BATCHES_MAX: usize = 256;
-/// Rows that lie together and are as many leave without being copied.
+/// Shortest run of adjacent rows that is returned as a slice instead of a copy.
 const WHOLE_ROWS_MIN: usize = 128;
 /// Rows of a packed batch.
 const PACKED_ROWS: usize = 8192;
 
-/// Where a row lies among the batches that are held.
+/// Position of a row in the kept batches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Place {
     batch: u32,
@@ -32,13 +33,13 @@ struct Place {
 }
 
 impl Place {
-    /// Of a key that is new.
+    /// Marks a new key, which has no first row yet.
     const NONE: Self = Self { batch: u32::MAX, row: u32::MAX };
 }
 
 struct Held {
     rows: RecordBatch,
-    /// Each row's place in the order, as bytes. `None` when there is none.
+    /// Sort keys of the rows, as bytes. `None` if there is no order within a key.
     ranks: Option<Rows>,
 }
 
@@ -56,9 +57,9 @@ pub(super) struct Kept {
     order: Order,
     sorted_by: Vec<KeySort>,
     groups: Box<dyn GroupValues>,
-    /// The key of each row of the batch at hand.
+    /// The key of each row in the current batch, as an index.
     group_of: Vec<usize>,
-    /// Of each key's first row.
+    /// Position of each key's first row.
     places: Vec<Place>,
     held: Vec<Held>,
     held_bytes: usize,
@@ -88,7 +89,7 @@ impl Kept {
         })
     }
 
-    /// Keys, which is as many as there are first rows.
+    /// Number of first rows, one for each key.
     pub fn rows(&self) -> usize {
         self.places.len()
     }
@@ -114,7 +115,7 @@ impl Kept {
         Ok(())
     }
 
-    /// Gives all first rows away and begins anew.
+    /// Takes out all first rows, and starts again without any.
     pub fn take(&mut self) -> Result<Leaving> {
         let places = self.places_in_order()?;
         let held = mem::take(&mut self.held).into_iter().map(|held| held.rows).collect();
@@ -123,7 +124,7 @@ impl Kept {
         Ok(Leaving { held, places, next: 0 })
     }
 
-    /// Of all first rows, sorted by keys or as they lie.
+    /// Positions of all first rows, sorted by keys if that is wanted, otherwise in the order of the batches.
     fn places_in_order(&mut self) -> Result<Vec<Place>> {
         let mut places = mem::take(&mut self.places);
         if self.sorted_by.is_empty() || places.is_empty() {
@@ -137,7 +138,7 @@ impl Kept {
         Ok(groups.values().iter().map(|group| places[*group as usize]).collect())
     }
 
-    /// Finds the keys whose first row is in the batch at hand, which will be the next one that is held.
+    /// Finds the keys whose first row is in the current batch. That batch will be the next one that is kept.
     fn choose(&mut self, ranks: Option<&Rows>) -> Vec<usize> {
         let here = self.held.len() as u32;
         self.places.resize(self.groups.len(), Place::NONE);
@@ -181,7 +182,7 @@ impl Kept {
         Ok(())
     }
 
-    /// Copies the first rows into as few batches as they fill.
+    /// Copies all first rows into as few batches as possible.
     fn pack(&mut self) -> Result<()> {
         let mut groups: Vec<usize> = (0..self.places.len()).collect();
         groups.sort_unstable_by_key(|group| self.places[*group]);
@@ -209,10 +210,10 @@ fn groups_of(keys: &[Arc<dyn PhysicalExpr>], schema: &Schema) -> Result<Box<dyn 
         Ok(Field::new(index.to_string(), key.data_type(schema)?, key.nullable(schema)?))
     };
     let fields: Vec<Field> = keys.iter().enumerate().map(field).collect::<Result<_>>()?;
-    new_group_values(Arc::new(Schema::new(fields)), &GroupOrdering::None)
+    new_group_values(Arc::new(Schema::new(fields)), &GroupClustering::None)
 }
 
-/// The order within a key. Ranks are bytes that compare as rows do.
+/// The order within a key. Ranks are bytes that compare as the rows do.
 struct Order {
     sorts: Vec<PhysicalSortExpr>,
     converter: Option<RowConverter>,
@@ -241,7 +242,7 @@ impl Order {
     }
 }
 
-/// First rows on their way out.
+/// First rows that are being returned.
 #[derive(Default)]
 pub(super) struct Leaving {
     held: Vec<RecordBatch>,
@@ -264,7 +265,8 @@ impl Leaving {
 }
 
 impl Leaving {
-    /// A whole batch leaves as it is, so that nothing of it is copied.
+    /// Number of rows in the next output batch. A long run of adjacent rows is returned by itself, so that it is not
+    /// copied.
     fn rows_at_once(&self, rows_max: usize) -> usize {
         let left = &self.places[self.next..];
         let whole = left.chunk_by(|a, b| a.batch == b.batch && a.row + 1 == b.row).next().map_or(0, <[Place]>::len);
@@ -280,7 +282,7 @@ fn gather(held: &[&RecordBatch], places: &[Place]) -> Result<RecordBatch> {
     if let [run] = runs[..] {
         return Ok(slice(run));
     }
-    // Whole runs are copied faster than rows.
+    // Copying whole runs is faster than copying single rows.
     if places.len() >= runs.len() * 8 {
         let slices: Vec<RecordBatch> = runs.into_iter().map(slice).collect();
         return Ok(concat_batches(&held[0].schema(), &slices)?);

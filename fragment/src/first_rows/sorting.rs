@@ -1,5 +1,5 @@
-//! First rows of more keys than are to be held in memory: all rows sorted by key, then by the order within it, by an
-//! operator that goes on on disk. The first row of each key goes through.
+//! First rows when there are too many keys for the memory. All rows are sorted by key and then by the order within it,
+//! with an operator that can spill to disk. The first row of each key is passed on.
 
 use std::collections::HashMap;
 use std::fmt;
@@ -19,7 +19,7 @@ use datafusion::physical_plan::stream::{EmptyRecordBatchStream, RecordBatchStrea
 use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use futures::StreamExt;
 
-/// Of the rows, sorted by their keys.
+/// The first row of each key, sorted by the keys.
 pub(super) fn firsts_by_sorting(
     rows: SendableRecordBatchStream,
     keys: Vec<PhysicalSortExpr>,
@@ -39,20 +39,21 @@ pub(super) fn firsts_by_sorting(
     Ok(Box::pin(RecordBatchStreamAdapter::new(schema, firsts)))
 }
 
-/// A batch with memory of its own: sorting counts all memory that is held for a slice, and would find none left.
+/// Copies a batch if it is a small slice of larger buffers. A sort counts the whole buffers for each slice, and would
+/// find no memory left.
 fn apart(batch: RecordBatch) -> Result<RecordBatch> {
     let column = |column: &ArrayRef| column.to_data().get_slice_memory_size().unwrap_or(0);
     let bytes: usize = batch.columns().iter().map(column).sum();
     if batch.num_rows() < 2 || batch.get_array_memory_size() <= 2 * bytes {
         return Ok(batch);
     }
-    // Of one piece nothing would be copied.
+    // `concat_batches` does not copy a single batch, so it gets two.
     let (first, rest) = (batch.slice(0, 1), batch.slice(1, batch.num_rows() - 1));
     Ok(concat_batches(&batch.schema(), [&first, &rest])?)
 }
 
-/// Where a sort keeps a third of the memory back for merging what it has in memory; of little the default leaves too
-/// little.
+/// A context in which a sort reserves a third of the memory for merging its runs. With little memory, DataFusion's
+/// fixed default is too small.
 fn sorting_context(context: &TaskContext) -> Arc<TaskContext> {
     let mut config = context.session_config().clone();
     if let MemoryLimit::Finite(bytes) = context.memory_pool().memory_limit() {
@@ -64,7 +65,7 @@ fn sorting_context(context: &TaskContext) -> Arc<TaskContext> {
     Arc::new(TaskContext::new(None, session, config, scalar, HashMap::new(), aggregate, HashMap::new(), runtime))
 }
 
-/// Rows that can be read once, as they are there already.
+/// Rows of a running stream as a table that can be read once.
 struct Once {
     schema: SchemaRef,
     rows: Mutex<Option<SendableRecordBatchStream>>,
@@ -90,7 +91,7 @@ impl PartitionStream for Once {
     }
 }
 
-/// An input that is read no more.
+/// An empty input, which takes the place of one that is read elsewhere.
 pub(super) fn nothing(schema: SchemaRef) -> SendableRecordBatchStream {
     Box::pin(EmptyRecordBatchStream::new(schema))
 }
@@ -99,7 +100,7 @@ pub(super) fn nothing(schema: SchemaRef) -> SendableRecordBatchStream {
 struct Firsts {
     keys: Vec<Arc<dyn PhysicalExpr>>,
     converter: RowConverter,
-    /// Of the row before.
+    /// Key of the previous row.
     last: Option<OwnedRow>,
 }
 

@@ -1,0 +1,110 @@
+//! Whether a jsonb contains others, or keys: `@>`, `<@`, `?`, `?|` and `?&`.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, BooleanArray};
+use datafusion::common::Result;
+use datafusion::logical_expr::ScalarUDF;
+
+use super::value::{Json, Quoted, find_key, parse};
+use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    use Kind::{Bool, Jsonb, Text, Texts};
+    static CONTAINS: &[Form] = &[Form::new(&[Jsonb, Jsonb], Bool, contain)];
+    static EXISTS: &[Form] = &[Form::new(&[Jsonb, Text], Bool, exist)];
+    static ANY: &[Form] = &[Form::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, false))];
+    static ALL: &[Form] = &[Form::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, true))];
+    of_forms(&[
+        ("jsonb_contains", CONTAINS),
+        ("jsonb_exists", EXISTS),
+        ("jsonb_exists_any", ANY),
+        ("jsonb_exists_all", ALL),
+    ])
+}
+
+fn each(columns: &[ArrayRef], one: impl Fn(Json, usize) -> Result<bool>) -> Result<ArrayRef> {
+    let texts = texts_of(&columns[0]);
+    let value = |row: usize| all_valid(columns, row).then(|| one(parse(texts.value(row))?, row)).transpose();
+    Ok(Arc::new((0..texts.len()).map(value).collect::<Result<BooleanArray>>()?))
+}
+
+fn contain(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let parts = texts_of(&columns[1]);
+    each(columns, |whole, row| {
+        let part = parse(parts.value(row))?;
+        Ok(match (&whole, &part) {
+            // At the top level, an array contains a single value like an array of just that value. This does not apply
+            // to nested arrays.
+            (Json::Array(elements), part) if part.is_scalar() => elements.iter().any(|one| one.equals_scalar(part)),
+            _ => contains(&whole, &part),
+        })
+    })
+}
+
+fn contains(whole: &Json, part: &Json) -> bool {
+    match (whole, part) {
+        (Json::Array(elements), Json::Array(wanted)) => {
+            wanted.iter().all(|wanted| elements.iter().any(|element| contains(element, wanted)))
+        }
+        (Json::Object(members), Json::Object(wanted)) => wanted
+            .iter()
+            .all(|(key, wanted)| find_key(members, key).is_ok_and(|place| contains(&members[place].1, wanted))),
+        (whole, part) => whole.is_scalar() && whole.equals_scalar(part),
+    }
+}
+
+/// Whether a text is a key of an object, a string in an array, or the string itself.
+fn has(value: &Json, key: &str) -> bool {
+    let key = Quoted::new(key);
+    let is_it = |value: &Json| matches!(value, Json::String(text) if *text == key);
+    match value {
+        Json::Object(members) => find_key(members, &key).is_ok(),
+        Json::Array(elements) => elements.iter().any(is_it),
+        value => is_it(value),
+    }
+}
+
+fn exist(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let keys = texts_of(&columns[1]);
+    each(columns, |value, row| Ok(has(&value, keys.value(row))))
+}
+
+fn exist_among(columns: &[ArrayRef], all: bool) -> Result<ArrayRef> {
+    let lists = columns[1].as_list::<i32>();
+    each(columns, |value, row| {
+        let keys = lists.value(row);
+        let mut found = texts_of(&keys).iter().flatten().map(|key| has(&value, key));
+        Ok(if all { found.all(|found| found) } else { found.any(|found| found) })
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::StringArray;
+
+    use super::*;
+
+    #[test]
+    fn arrays_and_objects_contain_parts_of_them() {
+        let check = |whole: &str, part: &str, expected: bool| {
+            let columns = [whole, part].map(|text| Arc::new(StringArray::from(vec![text])) as ArrayRef);
+            assert_eq!(contain(&columns).unwrap().as_boolean().value(0), expected, "{whole} @> {part}");
+        };
+        check("[1, 2, 3]", "[3, 1, 3]", true);
+        check(r#"{"a": {"b": 1, "c": 2}}"#, r#"{"a": {"b": 1.0}}"#, true);
+        check(r#"["foo", "bar"]"#, r#""bar""#, true);
+        check(r#""bar""#, r#"["bar"]"#, false);
+        check("[[1]]", "[1]", false);
+        check("[1, [1, 2]]", "[[2]]", true);
+        check("{}", "[]", false);
+        check("[]", "[]", true);
+    }
+
+    #[test]
+    fn keys_are_those_of_the_outermost_level() {
+        let value = parse(r#"{"a": {"b": 1}, "c\"": 2}"#).unwrap();
+        assert_eq!([has(&value, "a"), has(&value, "b"), has(&value, "c\"")], [true, false, true]);
+        assert!(has(&parse("[\"a\", 1]").unwrap(), "a") && !has(&parse("[\"a\", 1]").unwrap(), "1"));
+    }
+}

@@ -1,0 +1,276 @@
+//! Values within a jsonb: `->`, `->>`, `#>`, `#>>`, `jsonb_extract_path`. Also its elements and members as arrays, from
+//! which rows are made, and its type and length.
+//!
+//! Values are found as slices of the text. Reading one member therefore does not build a tree of all the others.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListBuilder, StringArray, StringBuilder};
+use arrow::datatypes::Int64Type;
+use datafusion::common::{DataFusionError, Result};
+use datafusion::logical_expr::ScalarUDF;
+
+use super::value::{Json, Quoted, parse};
+use crate::failures::refusal;
+use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
+
+pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
+    use Kind::{BigInt, Integer, Jsonb, Jsonbs, Text, Texts};
+    static GET: &[Form] = &[
+        Form::new(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_key)),
+        Form::new(&[Jsonb, BigInt], Jsonb, |columns| found(columns, as_is, by_index)),
+        Form::new(&[Jsonb, Texts], Jsonb, |columns| found(columns, as_is, by_path)),
+    ];
+    static GET_TEXT: &[Form] = &[
+        Form::new(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_key)),
+        Form::new(&[Jsonb, BigInt], Text, |columns| found(columns, text_of, by_index)),
+        Form::new(&[Jsonb, Texts], Text, |columns| found(columns, text_of, by_path)),
+    ];
+    static STEPS: &[Form] = &[Form::repeated(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_steps))];
+    static STEPS_TEXT: &[Form] = &[Form::repeated(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_steps))];
+    static TYPE: &[Form] = &[Form::new(&[Jsonb], Text, types)];
+    static LENGTH: &[Form] = &[Form::new(&[Jsonb], Integer, lengths)];
+    static ELEMENTS: &[Form] = &[Form::new(&[Jsonb], Jsonbs, |columns| lists(columns, as_is, elements))];
+    static ELEMENT_TEXTS: &[Form] = &[Form::new(&[Jsonb], Texts, |columns| lists(columns, text_of, elements))];
+    static KEYS: &[Form] = &[Form::new(&[Jsonb], Texts, |columns| lists(columns, text_of, keys))];
+    static VALUES: &[Form] = &[Form::new(&[Jsonb], Jsonbs, |columns| lists(columns, as_is, values))];
+    static VALUE_TEXTS: &[Form] = &[Form::new(&[Jsonb], Texts, |columns| lists(columns, text_of, values))];
+    of_forms(&[
+        ("json_get", GET),
+        ("json_get_text", GET_TEXT),
+        ("jsonb_extract_path", STEPS),
+        ("jsonb_extract_path_text", STEPS_TEXT),
+        ("jsonb_typeof", TYPE),
+        ("jsonb_array_length", LENGTH),
+        ("json_elements", ELEMENTS),
+        ("json_element_texts", ELEMENT_TEXTS),
+        ("json_keys", KEYS),
+        ("json_values", VALUES),
+        ("json_value_texts", VALUE_TEXTS),
+    ])
+}
+
+/// Formats a value that was found; `None` for NULL.
+type Show = fn(&str) -> Option<String>;
+
+fn as_is(value: &str) -> Option<String> {
+    Some(value.to_owned())
+}
+
+/// A string without its quotes, or any other value as text. JSON's null gives NULL.
+fn text_of(value: &str) -> Option<String> {
+    match value.as_bytes().first()? {
+        b'"' => Some(Quoted(value.into()).text().into_owned()),
+        _ if value == "null" => None,
+        _ => Some(value.to_owned()),
+    }
+}
+
+fn found(
+    columns: &[ArrayRef],
+    show: Show,
+    find: for<'a> fn(&'a str, &[ArrayRef], usize) -> Option<&'a str>,
+) -> Result<ArrayRef> {
+    let texts = texts_of(&columns[0]);
+    let one = |row: usize| {
+        if all_valid(columns, row) { find(texts.value(row), &columns[1..], row).and_then(show) } else { None }
+    };
+    Ok(Arc::new((0..texts.len()).map(one).collect::<StringArray>()))
+}
+
+fn by_key<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
+    member(text, texts_of(&places[0]).value(row))
+}
+
+fn by_index<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
+    element(text, places[0].as_primitive::<Int64Type>().value(row))
+}
+
+fn by_path<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
+    let steps = places[0].as_list::<i32>().value(row);
+    texts_of(&steps).iter().try_fold(text, |text, step| step_into(text, step?))
+}
+
+fn by_steps<'a>(text: &'a str, places: &[ArrayRef], row: usize) -> Option<&'a str> {
+    places.iter().try_fold(text, |text, step| step_into(text, texts_of(step).value(row)))
+}
+
+fn step_into<'a>(text: &'a str, step: &str) -> Option<&'a str> {
+    if text.starts_with('[') { element(text, step.trim().parse().ok()?) } else { member(text, step) }
+}
+
+/// The value of a key in an object.
+fn member<'a>(text: &'a str, key: &str) -> Option<&'a str> {
+    let inside = text.strip_prefix('{')?.strip_suffix('}')?;
+    let key = Quoted::new(key);
+    pieces(inside).find_map(|member| value_of(member, &key.0))
+}
+
+/// The value in `"key": value`, if the key matches.
+fn value_of<'a>(member: &'a str, key: &str) -> Option<&'a str> {
+    member.strip_prefix(key)?.strip_prefix(": ")
+}
+
+/// An element of an array, counted from 0, or from the end if negative. A single value counts as its own first element.
+fn element(text: &str, index: i64) -> Option<&str> {
+    if !text.starts_with(['[', '{']) {
+        return matches!(index, 0 | -1).then_some(text);
+    }
+    let inside = text.strip_prefix('[')?.strip_suffix(']')?;
+    let index = if index < 0 { i64::try_from(pieces(inside).count()).ok()? + index } else { index };
+    pieces(inside).nth(usize::try_from(index).ok()?)
+}
+
+/// Splits at commas that are neither in a string nor in a nested value.
+fn pieces(text: &str) -> impl Iterator<Item = &str> {
+    let mut rest = Some(text).filter(|text| !text.is_empty());
+    std::iter::from_fn(move || {
+        let text = rest?;
+        let (mut depth, mut place) = (0_usize, 0);
+        while place < text.len() {
+            match text.as_bytes()[place] {
+                b'"' => {
+                    place += string_end(&text[place..])?;
+                    continue;
+                }
+                b'{' | b'[' => depth += 1,
+                b'}' | b']' => depth = depth.saturating_sub(1),
+                b',' if depth == 0 => {
+                    rest = Some(&text[place + 1..]);
+                    return Some(text[..place].trim_start());
+                }
+                _ => {}
+            }
+            place += 1;
+        }
+        rest = None;
+        Some(text.trim_start())
+    })
+}
+
+/// The position after the string at the start of a text.
+fn string_end(text: &str) -> Option<usize> {
+    let bytes = text.as_bytes();
+    let mut place = 1;
+    while place < bytes.len() {
+        match bytes[place] {
+            b'\\' => place += 2,
+            b'"' => return Some(place + 1),
+            _ => place += 1,
+        }
+    }
+    None
+}
+
+fn types(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let one = |text: &str| match text.as_bytes().first() {
+        Some(b'{') => "object",
+        Some(b'[') => "array",
+        Some(b'"') => "string",
+        Some(b't' | b'f') => "boolean",
+        Some(b'n') => "null",
+        _ => "number",
+    };
+    Ok(Arc::new(texts_of(&columns[0]).iter().map(|text| text.map(one)).collect::<StringArray>()))
+}
+
+fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let one = |text: Option<&str>| -> Result<Option<i32>> {
+        let Some(text) = text else { return Ok(None) };
+        match text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
+            // A text has at most 2^30 bytes, so the count fits an i32.
+            Some(inside) => Ok(Some(pieces(inside).count() as i32)),
+            None if text.starts_with('{') => Err(refusal("22023", "cannot get array length of a non-array")),
+            None => Err(refusal("22023", "cannot get array length of a scalar")),
+        }
+    };
+    Ok(Arc::new(texts_of(&columns[0]).iter().map(one).collect::<Result<Int32Array>>()?))
+}
+
+/// Calls its second argument with each part of a value.
+type EachPart = fn(&str, &mut dyn FnMut(&str)) -> Result<()>;
+
+/// An array with the parts of each value.
+fn lists(columns: &[ArrayRef], show: Show, parts: EachPart) -> Result<ArrayRef> {
+    let mut lists = ListBuilder::new(StringBuilder::new());
+    for text in texts_of(&columns[0]) {
+        if let Some(text) = text {
+            parts(text, &mut |part| lists.values().append_option(show(part)))?;
+        }
+        lists.append(text.is_some());
+    }
+    Ok(Arc::new(lists.finish()))
+}
+
+fn elements(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
+    let inside = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
+    let Some(inside) = inside else {
+        let what = if text.starts_with('{') { "an object" } else { "a scalar" };
+        return Err(refusal("22023", format!("cannot extract elements from {what}")));
+    };
+    pieces(inside).for_each(take);
+    Ok(())
+}
+
+fn keys(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
+    let what = if text.starts_with('[') { "an array" } else { "a scalar" };
+    members(text, || refusal("22023", format!("cannot call jsonb_object_keys on {what}")), |key, _| take(key))
+}
+
+fn values(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
+    members(text, || refusal("22023", "cannot call jsonb_each on a non-object"), |_, value| take(value))
+}
+
+fn members(text: &str, refused: impl Fn() -> DataFusionError, mut take: impl FnMut(&str, &str)) -> Result<()> {
+    let Json::Object(members) = parse(text)? else { return Err(refused()) };
+    let mut written = String::new();
+    for (key, value) in members {
+        written.clear();
+        value.write(&mut written);
+        take(&key.0, &written);
+    }
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const TEXT: &str = r#"{"a": [1, {"b": "x, \"}"}, null, 1.50], "é": {"": true}}"#;
+
+    #[test]
+    fn members_and_elements_are_found_as_they_stand() {
+        let a = member(TEXT, "a").unwrap();
+        assert_eq!(a, r#"[1, {"b": "x, \"}"}, null, 1.50]"#);
+        assert_eq!(element(a, 0), Some("1"));
+        assert_eq!(element(a, -1), Some("1.50"));
+        assert_eq!(element(a, 4), None);
+        assert_eq!(element(a, -5), None);
+        assert_eq!(member(TEXT, "é"), Some(r#"{"": true}"#));
+        assert_eq!(member(TEXT, "b"), None);
+        assert_eq!(
+            (member(a, "a"), element(TEXT, 0), element("[]", 0), element("1", 0)),
+            (None, None, None, Some("1"))
+        );
+    }
+
+    #[test]
+    fn texts_are_strings_without_quotes() {
+        let b = member(element(member(TEXT, "a").unwrap(), 1).unwrap(), "b").unwrap();
+        assert_eq!(text_of(b).as_deref(), Some("x, \"}"));
+        assert_eq!(text_of("null"), None);
+        assert_eq!(text_of("1.50").as_deref(), Some("1.50"));
+    }
+
+    #[test]
+    fn parts_come_in_the_order_of_their_text() {
+        let parts = |text: &str, parts: EachPart| {
+            let mut found = Vec::new();
+            parts(text, &mut |part| found.push(part.to_owned())).map(|()| found)
+        };
+        assert_eq!(parts("[1, [2, 3], \"a\"]", elements).unwrap(), ["1", "[2, 3]", "\"a\""]);
+        assert_eq!(parts(r#"{"a": 1, "b": [2]}"#, keys).unwrap(), ["\"a\"", "\"b\""]);
+        assert_eq!(parts(r#"{"a": 1, "b": [2]}"#, values).unwrap(), ["1", "[2]"]);
+        assert!(parts("{}", elements).is_err() && parts("[]", keys).is_err() && parts("1", values).is_err());
+    }
+}
