@@ -1,4 +1,5 @@
-//! Measures how fast one core decodes and encodes COPY data of the TSBS "cpu-only" shape: a time, ten tags, ten metrics.
+//! Measures how fast one core decodes and encodes COPY data of the TSBS "cpu-only" shape: a time, ten tags, ten
+//! metrics.
 //!
 //! ```text
 //! cargo run --release -p meridian-pgtypes --example copy_speed -- [rows]
@@ -13,7 +14,7 @@ use meridian_proto::SqlType;
 use rand::rngs::StdRng;
 use rand::{Rng, SeedableRng};
 
-/// Bytes of a slice, as a client's CopyData messages come.
+/// Size of the slices, similar to clients' CopyData messages.
 const SLICE_BYTES: usize = 64 << 10;
 const TAGS: [&str; 10] =
     ["hostname", "region", "datacenter", "rack", "os", "arch", "team", "service", "service_version", "environment"];
@@ -89,7 +90,7 @@ fn generate(rows: usize, has_decimals: bool, zone: &str, null_share: f64) -> Vec
     data.into_bytes()
 }
 
-/// The same rows in another format.
+/// Converts the rows to another format.
 fn translate(csv: &[u8], format: CopyFormat, columns: &[(String, SqlType)], session: &Format) -> Vec<u8> {
     let mut decoder = CopyDecoder::new(CopyOptions::of_format(CopyFormat::Csv), columns, session.clone());
     let mut encoder = CopyEncoder::new(CopyOptions::of_format(format), columns, session.clone());
@@ -110,7 +111,7 @@ fn translate(csv: &[u8], format: CopyFormat, columns: &[(String, SqlType)], sess
 fn run(name: &str, rows: usize, data: &[u8], format: CopyFormat, columns: &[(String, SqlType)], session: &Format) {
     let options = CopyOptions::of_format(format);
     let (mut decode_s, mut encode_s) = (f64::MAX, f64::MAX);
-    // The best of three: other processes only ever slow us down.
+    // The fastest of three runs counts, since other processes can only slow it down.
     for _ in 0..3 {
         let mut decoder = CopyDecoder::new(options.clone(), columns, session.clone());
         let mut batches = Vec::new();

@@ -1,8 +1,8 @@
-//! Abbreviations of time zones that a literal may end with (`12:00 PST`), with their seconds east of UTC: the default set
-//! of PostgreSQL 15 (`timezone_abbreviations`), sorted for binary search. Where an abbreviation changed its meaning over
-//! time, this is its present one.
+//! Abbreviations of time zones at the end of a literal (`12:00 PST`), with their seconds east of UTC. This is the
+//! default set of PostgreSQL 15 (`timezone_abbreviations`), sorted for binary search. An abbreviation whose meaning has
+//! changed over time has its current one.
 
-/// Seconds east of UTC of an abbreviation in lower case.
+/// Seconds east of UTC for an abbreviation in lower case.
 #[must_use]
 pub(crate) fn offset_of(abbreviation: &str) -> Option<i32> {
     let place = ABBREVIATIONS.binary_search_by_key(&abbreviation, |(name, _)| name).ok()?;

@@ -1,5 +1,5 @@
-//! Bytes from anywhere as values and as COPY data: what fuzzing (`fuzz/`) and the replay of its corpora call. Nothing may
-//! come of them but values or errors, and values are read again as they were written.
+//! Entry points for fuzzing (`fuzz/`) and for the replay of its corpora. They read arbitrary bytes as values and as
+//! COPY data. The only possible results are values and errors, and a value that is written must be read back unchanged.
 
 use arrow::array::{Array, ArrayRef, RecordBatch};
 use bytes::BytesMut;
@@ -10,13 +10,13 @@ use crate::copy::{CopyDecoder, CopyEncoder, CopyError, CopyFormat, CopyHeader, C
 use crate::encoder::{Encoder, to_text};
 use crate::format::Format;
 
-/// What `now` means: 2023-11-14 22:13:20 UTC.
+/// The time that `now` stands for: 2023-11-14 22:13:20 UTC.
 const NOW_US: i64 = 1_700_000_000_000_000;
-/// A form of COPY that begins with names, or of values that is binary.
+/// Bits of the form byte. One asks for a COPY header, the other for values in binary form.
 const HEADER_BIT: u8 = 0x10;
 const BINARY_BIT: u8 = 1;
 
-/// Reads the bytes as one value: byte 0 says of which type, byte 1 whether it is binary.
+/// Reads the bytes as one value. Byte 0 selects the type, byte 1 text or binary form.
 pub fn value_arbitrary(bytes: &[u8]) {
     let Some(([kind, form], rest)) = bytes.split_first_chunk::<2>() else { return };
     let types = types();
@@ -36,7 +36,7 @@ fn format() -> Format {
     Format { now_us: Some(NOW_US), ..Format::default() }
 }
 
-/// Writes the value in both forms and reads it again.
+/// Writes the value in both forms and reads it back.
 fn check_again(sql_type: &SqlType, array: &ArrayRef) {
     let mut binary = BytesMut::new();
     Encoder::new(sql_type, array, &format()).binary(0, &mut binary);
@@ -47,8 +47,8 @@ fn check_again(sql_type: &SqlType, array: &ArrayRef) {
     assert_eq!(to_text(sql_type, &back, 0, &format()), Some(text), "{sql_type} reads differently again");
 }
 
-/// Reads the bytes as COPY data: byte 0 says in which format, byte 1 in slices of how many bytes. However it is cut, the
-/// same comes of it.
+/// Reads the bytes as COPY data. Byte 0 selects the format, byte 1 the size of the slices in which the data arrives.
+/// The size must not affect the result.
 pub fn copy_arbitrary(bytes: &[u8]) {
     let Some(([form, slice], data)) = bytes.split_first_chunk::<2>() else { return };
     let options = options(*form);
@@ -77,7 +77,7 @@ fn options(form: u8) -> CopyOptions {
     CopyOptions { header, ..CopyOptions::of_format(format) }
 }
 
-/// All rows, if all are well.
+/// Reads all rows; fails if any of them does.
 fn read(options: &CopyOptions, data: &[u8], slice_bytes: usize) -> Result<Vec<RecordBatch>, Box<CopyError>> {
     let mut decoder = CopyDecoder::new(options.clone(), &columns(), format()).with_batch_rows(100);
     let mut batches = Vec::new();
@@ -91,8 +91,8 @@ fn read(options: &CopyOptions, data: &[u8], slice_bytes: usize) -> Result<Vec<Re
     Ok(batches)
 }
 
-/// Writes the rows in the same format, reads them, and writes them again. Compared is what is written: text does not say
-/// which NaN a float is.
+/// Writes the rows in the same format, reads them, and writes them again. The written data is compared, since text does
+/// not distinguish the bit patterns of NaN.
 fn check_copy_again(options: &CopyOptions, batches: &[RecordBatch]) {
     let written = write(options, batches);
     let again = read(options, &written, written.len().max(1)).expect("what was written is read");
@@ -109,7 +109,7 @@ fn write(options: &CopyOptions, batches: &[RecordBatch]) -> Vec<u8> {
     messages.concat()
 }
 
-/// Columns of each kind that COPY treats in a way of its own.
+/// One column for each kind of type that COPY handles separately.
 #[must_use]
 pub fn columns() -> Vec<(String, SqlType)> {
     let column = |name: &str, sql_type| (name.to_owned(), sql_type);
@@ -122,7 +122,7 @@ pub fn columns() -> Vec<(String, SqlType)> {
     ]
 }
 
-/// All types, and arrays of some.
+/// All types, and arrays of some of them.
 #[must_use]
 pub fn types() -> [SqlType; 23] {
     let array = |of: SqlType| SqlType::Array(Box::new(of));

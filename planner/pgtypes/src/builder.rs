@@ -1,12 +1,12 @@
-//! Values in text or binary form into one Arrow array.
+//! Reads values in text or binary form into one Arrow array.
 
 use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{
     ArrayRef, BinaryBuilder, BooleanBuilder, Date32Builder, Decimal128Builder, FixedSizeBinaryBuilder, Float32Builder,
-    Float64Builder, Int16Builder, Int32Builder, Int64Builder, IntervalMonthDayNanoBuilder, ListArray, StringBuilder,
-    Time64MicrosecondBuilder, TimestampMicrosecondBuilder,
+    Float64Builder, Int16Builder, Int32Builder, Int64Builder, IntervalMonthDayNanoBuilder, LargeBinaryBuilder,
+    ListArray, StringBuilder, Time64MicrosecondBuilder, TimestampMicrosecondBuilder,
 };
 use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, IntervalMonthDayNano};
@@ -25,10 +25,10 @@ use crate::types::integer::exact;
 use crate::types::numeric::Limits;
 use crate::types::{array, boolean, bytea, float, integer, jsonb, numeric, string, uuid};
 
-/// Collects the values of one column. After an error the builder is to be dropped.
+/// Collects the values of one column. After an error the builder must be dropped.
 pub struct ColumnBuilder {
     values: Values,
-    /// Bytes of the text of all values, for whoever limits the size of batches.
+    /// Length of all values as text, for callers that limit the size of batches.
     byte_count: usize,
 }
 
@@ -40,6 +40,8 @@ enum Values {
     Float4(Float32Builder),
     Float8(Float64Builder),
     Numeric(Decimal128Builder, Limits),
+    /// A numeric without limits. The bytes are a buffer for the last value.
+    Unlimited(LargeBinaryBuilder, Vec<u8>),
     Text(StringBuilder),
     /// varchar(n), char(n)
     Sized(StringBuilder, SqlType),
@@ -57,14 +59,14 @@ enum Values {
 struct ArrayValues {
     element_type: SqlType,
     elements: ColumnBuilder,
-    /// Where each array ends among the elements.
+    /// End of each array within the elements.
     ends: Vec<i32>,
     is_valid: Vec<bool>,
 }
 
-/// Bytes that a text column's array can hold: its offsets are `i32`.
+/// Most bytes in the array of a text column: its offsets are `i32`.
 const ARRAY_BYTES_MAX: usize = i32::MAX as usize;
-/// Bytes that a text value is expected to have.
+/// Expected length of a text value, for the initial capacity.
 const TEXT_BYTES: usize = 8;
 
 impl ColumnBuilder {
@@ -79,7 +81,10 @@ impl ColumnBuilder {
             SqlType::Int8 => Values::Int8(Int64Builder::with_capacity(capacity)),
             SqlType::Float4 => Values::Float4(Float32Builder::with_capacity(capacity)),
             SqlType::Float8 => Values::Float8(Float64Builder::with_capacity(capacity)),
-            SqlType::Numeric(limits) => {
+            SqlType::Numeric(None) => {
+                Values::Unlimited(LargeBinaryBuilder::with_capacity(capacity, capacity * TEXT_BYTES), Vec::new())
+            }
+            SqlType::Numeric(Some(limits)) => {
                 let builder = Decimal128Builder::with_capacity(capacity).with_data_type(sql_type.arrow());
                 Values::Numeric(builder, *limits)
             }
@@ -103,7 +108,7 @@ impl ColumnBuilder {
         Self { values, byte_count: 0 }
     }
 
-    /// Of an interval of some fields: a number alone counts the smallest of them.
+    /// Sets the modifier of an interval type. A number without a unit then counts the modifier's smallest field.
     #[must_use]
     pub fn with_modifier(mut self, modifier: Option<Modifier>) -> Self {
         if let Values::Interval(_, of) = &mut self.values {
@@ -112,7 +117,7 @@ impl ColumnBuilder {
         self
     }
 
-    /// Appends the value of a text form.
+    /// Appends a value in text form.
     #[inline]
     pub fn push_text(&mut self, text: &[u8], format: &Format) -> Result<(), ValueError> {
         if let Values::Text(_) | Values::Sized(..) = self.values {
@@ -121,7 +126,7 @@ impl ColumnBuilder {
         self.push_bytes(text, format)
     }
 
-    /// Appends the value of a text form that holds no NUL.
+    /// Appends a value in text form that has no NUL character.
     #[inline]
     pub(crate) fn push_str(&mut self, text: &str, format: &Format) -> Result<(), ValueError> {
         match &mut self.values {
@@ -153,6 +158,12 @@ impl ColumnBuilder {
             Values::Timestamp(builder, cache) => builder.append_value(datetime::parse_timestamp(text, format, cache)?),
             Values::Date(builder, cache) => builder.append_value(datetime::parse_date(text, format, cache)?),
             Values::Numeric(builder, limits) => builder.append_value(numeric::parse(text, *limits)?),
+            Values::Unlimited(builder, bytes) => {
+                bytes.clear();
+                numeric::parse_unlimited(text, bytes)?;
+                self.byte_count += bytes.len();
+                builder.append_value(bytes);
+            }
             Values::Bool(builder) => builder.append_value(boolean::parse(text)?),
             _ => return self.push_rare(text, format),
         }
@@ -185,7 +196,7 @@ impl ColumnBuilder {
         Ok(())
     }
 
-    /// Appends the value of a binary form.
+    /// Appends a value in binary form.
     pub fn push_binary(&mut self, bytes: &[u8]) -> Result<(), ValueError> {
         match &mut self.values {
             Values::Bool(builder) => builder.append_value(boolean::parse_binary(bytes)?),
@@ -195,6 +206,12 @@ impl ColumnBuilder {
             Values::Float4(builder) => builder.append_value(f32::from_be_bytes(exact(bytes)?)),
             Values::Float8(builder) => builder.append_value(f64::from_be_bytes(exact(bytes)?)),
             Values::Numeric(builder, limits) => builder.append_value(numeric::parse_binary(bytes, *limits)?),
+            Values::Unlimited(builder, value) => {
+                value.clear();
+                numeric::parse_unlimited_binary(bytes, value)?;
+                self.byte_count += value.len();
+                builder.append_value(value);
+            }
             Values::Text(builder) => append_text(builder, string::check(bytes)?, &mut self.byte_count)?,
             Values::Sized(builder, sql_type) => {
                 let text = string::fit_length(sql_type, string::check(bytes)?)?;
@@ -233,6 +250,7 @@ impl ColumnBuilder {
             Values::Float4(builder) => builder.append_null(),
             Values::Float8(builder) => builder.append_null(),
             Values::Numeric(builder, _) => builder.append_null(),
+            Values::Unlimited(builder, _) => builder.append_null(),
             Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) => builder.append_null(),
             Values::Timestamptz(builder, _) | Values::Timestamp(builder, _) => builder.append_null(),
             Values::Date(builder, _) => builder.append_null(),
@@ -240,7 +258,7 @@ impl ColumnBuilder {
             Values::Interval(builder, _) => builder.append_null(),
             Values::Uuid(builder) => builder.append_null(),
             Values::Bytea(builder) => builder.append_null(),
-            // Adds no elements, so that it cannot fail.
+            // Finishing an array with `false` adds no elements, so it cannot fail.
             Values::Array(values) => drop(values.finish_array(false)),
         }
     }
@@ -256,6 +274,7 @@ impl ColumnBuilder {
             Values::Float4(builder) => builder.len(),
             Values::Float8(builder) => builder.len(),
             Values::Numeric(builder, _) => builder.len(),
+            Values::Unlimited(builder, _) => builder.len(),
             Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) => builder.len(),
             Values::Timestamptz(builder, _) | Values::Timestamp(builder, _) => builder.len(),
             Values::Date(builder, _) => builder.len(),
@@ -272,14 +291,14 @@ impl ColumnBuilder {
         self.len() == 0
     }
 
-    /// Bytes of the values whose size is not given by their type.
+    /// Total length of the values, for types without a fixed size.
     #[must_use]
     #[inline]
     pub(crate) fn byte_count(&self) -> usize {
         self.byte_count
     }
 
-    /// The array of what was pushed; the builder is empty again.
+    /// Returns the array of all values so far, and empties the builder.
     #[must_use]
     pub fn finish(&mut self) -> ArrayRef {
         self.byte_count = 0;
@@ -291,6 +310,7 @@ impl ColumnBuilder {
             Values::Float4(builder) => Arc::new(builder.finish()),
             Values::Float8(builder) => Arc::new(builder.finish()),
             Values::Numeric(builder, _) => Arc::new(builder.finish()),
+            Values::Unlimited(builder, _) => Arc::new(builder.finish()),
             Values::Text(builder) | Values::Sized(builder, _) | Values::Jsonb(builder) => Arc::new(builder.finish()),
             Values::Timestamptz(builder, _) | Values::Timestamp(builder, _) => Arc::new(builder.finish()),
             Values::Date(builder, _) => Arc::new(builder.finish()),
@@ -304,7 +324,7 @@ impl ColumnBuilder {
 }
 
 impl ArrayValues {
-    /// Ends the array of the elements pushed since the last one.
+    /// Ends an array. It consists of the elements that were pushed since the last one.
     fn finish_array(&mut self, is_valid: bool) -> Result<(), ValueError> {
         self.ends.push(i32::try_from(self.elements.len()).map_err(|_| too_large())?);
         self.is_valid.push(is_valid);
@@ -347,7 +367,7 @@ fn append_bytes(builder: &mut BinaryBuilder, bytes: &[u8], byte_count: &mut usiz
 }
 
 fn append_uuid(builder: &mut FixedSizeBinaryBuilder, value: [u8; 16]) -> Result<(), ValueError> {
-    // Only a wrong length can fail.
+    // Appending fails only for a wrong length.
     builder.append_value(value).map_err(|_| ValueError::binary_length(value.len(), 16))
 }
 
@@ -380,7 +400,7 @@ fn time_of_binary(us: i64) -> Result<i64, ValueError> {
     Err(ValueError::new(DATETIME_OVERFLOW, "time out of range"))
 }
 
-/// Microseconds, days and months.
+/// Reads an interval: microseconds, days and months.
 fn interval_of_binary(bytes: [u8; 16]) -> Result<IntervalMonthDayNano, ValueError> {
     let value = u128::from_be_bytes(bytes);
     let nanoseconds = ((value >> 64) as i64).checked_mul(1000);
@@ -389,14 +409,14 @@ fn interval_of_binary(bytes: [u8; 16]) -> Result<IntervalMonthDayNano, ValueErro
     Ok(IntervalMonthDayNano::new(months, days, nanoseconds.ok_or_else(out_of_range)?))
 }
 
-/// An array of one value, read from its text form.
+/// Reads one value in text form, as an array of length 1.
 pub fn from_text(sql_type: &SqlType, text: &[u8], format: &Format) -> Result<ArrayRef, ValueError> {
     let mut builder = ColumnBuilder::new(sql_type, 1);
     builder.push_text(text, format)?;
     Ok(builder.finish())
 }
 
-/// An array of one value, read from its binary form.
+/// Reads one value in binary form, as an array of length 1.
 pub fn from_binary(sql_type: &SqlType, bytes: &[u8]) -> Result<ArrayRef, ValueError> {
     let mut builder = ColumnBuilder::new(sql_type, 1);
     builder.push_binary(bytes)?;

@@ -1,5 +1,5 @@
-//! The proleptic Gregorian calendar as PostgreSQL counts it, in days and microseconds since 1970-01-01, and the ends of
-//! what each date and time type can hold. Year 0 is 1 BC.
+//! The proleptic Gregorian calendar as in PostgreSQL, in days and microseconds since 1970-01-01, and the range of each
+//! date and time type. Year 0 is 1 BC.
 
 pub use meridian_proto::calendar::{date_of, days_of, is_leap_year, month_days, weekday};
 use meridian_proto::time::US_PER_DAY;
@@ -18,8 +18,8 @@ pub const DATE_NEG_INFINITY: i32 = i32::MIN;
 
 /// Julian day 0, 4714-11-24 BC: the first day of both dates and timestamps.
 pub const DAYS_MIN: i64 = -2_440_588;
-/// 5874897-12-31, the last day that a date can hold.
+/// 5874897-12-31, the last day of the type date.
 pub const DATE_DAYS_MAX: i64 = 2_147_483_494 - 2_440_588 - 1;
 pub const TIMESTAMP_MIN_US: i64 = DAYS_MIN * US_PER_DAY;
-/// PostgreSQL goes on to the year 294276, since it counts from 2000; we end in January 294247.
+/// The last timestamp, in January 294247. PostgreSQL's range extends to the year 294276, since it counts from 2000.
 pub const TIMESTAMP_MAX_US: i64 = TIMESTAMP_INFINITY - 1;

@@ -1,4 +1,4 @@
-//! The rows of a batch as DataRow messages.
+//! Encodes the rows of a batch as DataRow messages.
 
 use std::ops::Range;
 
@@ -6,40 +6,41 @@ use bytes::{BufMut, BytesMut};
 
 use crate::encoder::{Encoder, SHORT_BYTES};
 
-/// Short fields are put together in so many bytes before they are appended.
+/// Size of the window in which short fields are collected before they are appended to the output.
 const WINDOW_BYTES: usize = 2048;
-/// Kind and length.
+/// Length of a message's head: its kind and its length.
 const HEAD_BYTES: usize = 5;
 
-/// Texts must stay the same for so many rows, or their fields are written one by one.
+/// Number of rows for which texts must stay the same. Otherwise their fields are written one by one.
 const STEADY_ROWS_MIN: usize = 8;
-/// Rows after which texts are looked at again.
+/// Number of rows after which the texts are compared again.
 const STEADY_ROWS_MAX: usize = 1024;
 
-/// Writes rows whose columns have a format each.
+/// Writes rows. Each column is in text or in binary form.
 pub struct DataRowWriter {
     columns: Vec<ColumnWriter>,
-    /// In order.
+    /// Groups of text columns, in order.
     steady: Vec<Steady>,
     window: Box<[u8; WINDOW_BYTES]>,
 }
 
-/// A column and how its values travel.
+/// A column and the form of its values.
 pub struct ColumnWriter {
     pub values: Encoder,
     pub is_binary: bool,
 }
 
-/// Neighbouring columns of texts: those that describe a series are the same for many rows, and are copied as one.
+/// Adjacent text columns. Those that describe a series stay the same for many rows, so their encoded fields are copied
+/// together.
 struct Steady {
     columns: Range<usize>,
-    /// The fields in the rows before `until`; empty where they are written one by one.
+    /// The encoded fields for the rows before `until`. Empty if they are written one by one.
     fields: BytesMut,
     until: usize,
 }
 
 impl Steady {
-    /// The stretches of texts among the columns.
+    /// The groups of adjacent text columns.
     fn among(columns: &[ColumnWriter]) -> Vec<Self> {
         let mut found: Vec<Self> = Vec::new();
         for (at, _) in columns.iter().enumerate().filter(|(_, column)| column.values.is_text_without_nulls()) {
@@ -51,7 +52,7 @@ impl Steady {
         found
     }
 
-    /// The fields of the row, where they are those of many rows.
+    /// The encoded fields of the row, if they are the same for many rows. Otherwise empty.
     #[inline]
     fn fields(&mut self, row: usize, columns: &[ColumnWriter]) -> &[u8] {
         if row >= self.until {
@@ -65,7 +66,7 @@ impl Steady {
         self.fields.clear();
         self.until = row + rows.max(STEADY_ROWS_MIN);
         if rows >= STEADY_ROWS_MIN {
-            // Text in binary is the same.
+            // The text and binary forms of a text are equal.
             columns.iter().for_each(|column| column.values.text_field(row, &mut self.fields));
         }
     }
@@ -77,7 +78,7 @@ impl DataRowWriter {
         Self { steady: Steady::among(&columns), columns, window: Box::new([0; WINDOW_BYTES]) }
     }
 
-    /// Appends the message of a row. Rows come in their order.
+    /// Appends the message of a row. Rows must be written in their order.
     pub fn write(&mut self, row: usize, out: &mut BytesMut) {
         let start = out.len();
         let column_count = u16::try_from(self.columns.len()).unwrap_or(u16::MAX).to_be_bytes();
@@ -106,13 +107,13 @@ impl DataRowWriter {
         }
         filled = write_fields(&self.columns[next..], row, (&mut self.window, filled), out);
         out.put_slice(&self.window[..filled]);
-        // Values come from batches of at most some thousand rows; 4 GiB in one row cannot arise before memory ends.
+        // A row cannot reach 4 GiB: the memory would be exhausted before.
         let length = u32::try_from(out.len() - start - 1).unwrap_or(u32::MAX);
         out[start + 1..start + HEAD_BYTES].copy_from_slice(&length.to_be_bytes());
     }
 }
 
-/// Appends fields to what the window is filled with, or empties it first; returns how far it is filled then.
+/// Writes fields into the window, and flushes it to `out` when it is full. Returns how far the window is filled.
 #[inline]
 fn write_fields(
     columns: &[ColumnWriter],
@@ -153,7 +154,7 @@ mod tests {
     use super::*;
     use crate::Format;
 
-    /// What each column writes by itself, put together.
+    /// The fields of a row as each column writes them by itself.
     fn expected(columns: &[ColumnWriter], row: usize) -> Vec<u8> {
         let mut fields = BytesMut::new();
         for column in columns {
@@ -167,7 +168,7 @@ mod tests {
         message
     }
 
-    /// Texts that change every so many rows, now and then to one of the same length.
+    /// Texts that stay the same for some rows. Some changes keep the length of the text.
     fn texts(random: &mut StdRng, rows: usize) -> StringArray {
         let (every, longest) = (random.random_range(1..400), [3, 40, 900][random.random_range(0..3)]);
         let has_nulls = random.random_ratio(1, 5);

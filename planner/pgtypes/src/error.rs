@@ -1,4 +1,4 @@
-//! What is wrong with a value, in PostgreSQL's words.
+//! Errors of values, with PostgreSQL's messages.
 
 /// A value that was refused. `message`, `detail`, `hint` and `context` are PostgreSQL's fields M, D, H and W.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -64,13 +64,13 @@ impl ValueError {
         Self::new(OUT_OF_RANGE, format!("value \"{}\" is out of range for type {type_name}", lossy(input)))
     }
 
-    /// A binary value without its first byte.
+    /// The error for a binary value without any bytes.
     #[must_use]
     pub(crate) fn no_data() -> Self {
         Self::new(PROTOCOL_VIOLATION, "no data left in message")
     }
 
-    /// A binary value that is shorter or longer than its type.
+    /// The error for a binary value of a wrong length.
     #[must_use]
     pub(crate) fn binary_length(given: usize, wanted: usize) -> Self {
         if given < wanted {
@@ -81,7 +81,7 @@ impl ValueError {
     }
 }
 
-/// Bytes that only go into an error's text.
+/// Bytes as text for an error message.
 pub(crate) fn lossy(input: &[u8]) -> std::borrow::Cow<'_, str> {
     String::from_utf8_lossy(input)
 }

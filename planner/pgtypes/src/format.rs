@@ -1,17 +1,21 @@
-//! How a session wants values written and ambiguous ones read.
+//! The session settings for writing values and for reading ambiguous ones.
 
 use std::time::{SystemTime, UNIX_EPOCH};
 
+use crate::date_style::DateStyle;
 use crate::zone::TimeZone;
 
-/// The settings of a session that decide how values look. DateStyle is always `ISO, MDY`, IntervalStyle `postgres`.
+/// The session settings that determine the form of values. IntervalStyle is always `postgres`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Format {
     pub time_zone: TimeZone,
-    /// Above 0: the shortest text that reads back as the same float. Else that many digits fewer than 15 (6 for real).
+    pub date_style: DateStyle,
+    /// Above 0: the shortest text that is read back as the same float. Otherwise the number of digits relative to 15 (6
+    /// for real).
     pub extra_float_digits: i32,
     pub bytea_output: ByteaOutput,
-    /// Start of the transaction in microseconds since 1970, what `now`, `today` and so on mean. `None`: the wall clock.
+    /// Start of the transaction in microseconds since 1970, to which `now` and `today` refer. `None` for the wall
+    /// clock.
     pub now_us: Option<i64>,
 }
 
@@ -25,7 +29,13 @@ pub enum ByteaOutput {
 /// PostgreSQL's defaults, in UTC.
 impl Default for Format {
     fn default() -> Self {
-        Self { time_zone: TimeZone::utc(), extra_float_digits: 1, bytea_output: ByteaOutput::Hex, now_us: None }
+        Self {
+            time_zone: TimeZone::utc(),
+            date_style: DateStyle::default(),
+            extra_float_digits: 1,
+            bytea_output: ByteaOutput::Hex,
+            now_us: None,
+        }
     }
 }
 

@@ -1,9 +1,8 @@
-//! PostgreSQL's value formats, to and from Arrow.
+//! PostgreSQL's formats of values, to and from Arrow.
 //!
-//! A value has a text and a binary form for each SQL type; clients send and expect both. [`builder::ColumnBuilder`] reads
-//! them into Arrow arrays, [`encoder::Encoder`] writes them from Arrow arrays, one enum match per value and nothing that is
-//! decided per value twice. [`copy`] strings values together to COPY's three formats. What PostgreSQL 15 prints and accepts
-//! is the measure everywhere, errors included.
+//! Each SQL type has a text and a binary form, and clients send and expect both. [`builder::ColumnBuilder`] reads
+//! values into Arrow arrays. [`encoder::Encoder`] writes them from Arrow arrays, with a single enum match per value.
+//! [`copy`] combines values into COPY's three formats. Output, accepted input and errors are those of PostgreSQL 15.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -11,6 +10,8 @@ pub mod calendar;
 pub mod error;
 
 mod abbreviations;
+pub mod date_style;
+pub mod encoding;
 pub mod zone;
 
 pub mod format;
@@ -31,8 +32,10 @@ pub mod arbitrary;
 pub use arrow::datatypes::IntervalMonthDayNano;
 pub use builder::{ColumnBuilder, from_binary, from_text};
 pub use data_row::{ColumnWriter, DataRowWriter};
+pub use date_style::DateStyle;
 pub use datetime::parse_interval;
 pub use encoder::{Encoder, to_text};
+pub use encoding::Encoding;
 pub use error::ValueError;
 pub use format::{ByteaOutput, Format};
 pub use types::numeric::rescale as rescale_numeric;

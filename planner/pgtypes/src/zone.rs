@@ -1,13 +1,13 @@
-//! A session's time zone: names from the tz database, fixed offsets and PostgreSQL's POSIX-like forms, and the way from
-//! UTC to local time and back.
+//! A session's time zone: names from the tz database, fixed offsets and PostgreSQL's POSIX-like forms. Also conversions
+//! between UTC and local time.
 
 use chrono::{DateTime, Offset, TimeZone as _};
-use chrono_tz::Tz;
+use chrono_tz::{OffsetName, Tz};
 
 use crate::abbreviations;
 use crate::calendar::{self, SECONDS_PER_DAY, US_PER_SECOND};
 
-/// A time zone as `SET TIME ZONE` takes it.
+/// A time zone as given to `SET TIME ZONE`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TimeZone {
     rule: Rule,
@@ -21,7 +21,7 @@ pub(crate) enum Rule {
     Fixed(i32),
 }
 
-/// PostgreSQL refuses hours from a week up.
+/// Greatest offset in hours. PostgreSQL refuses a week or more.
 const OFFSET_HOURS_MAX: i32 = 24 * 7 - 1;
 
 impl TimeZone {
@@ -30,7 +30,7 @@ impl TimeZone {
         Self { rule: Rule::Fixed(0), name: "UTC".to_owned() }
     }
 
-    /// A zone that is always `east_s` seconds east of UTC, named as PostgreSQL names it: `<+02>-02`.
+    /// A zone with a fixed offset of `east_s` seconds east of UTC, and PostgreSQL's name for it: `<+02>-02`.
     #[must_use]
     pub fn fixed(east_s: i32) -> Self {
         let display = |seconds: i32| {
@@ -48,8 +48,9 @@ impl TimeZone {
         Self { rule: Rule::Fixed(east_s), name: format!("<{}>{west}", display(east_s)) }
     }
 
-    /// Parses a value of `SET TIME ZONE`: a name of the tz database in any case (`Europe/Berlin`), hours east of UTC
-    /// (`+2`, `-5.5`), or a POSIX form, whose hours count **west** (`UTC+3`, `<+02>-02`, and so `+05:30` too).
+    /// Parses a value of `SET TIME ZONE`. This is a name of the tz database in any case (`Europe/Berlin`), hours east
+    /// of UTC (`+2`, `-5.5`), or a POSIX form. POSIX forms count hours **west** (`UTC+3`, `<+02>-02`, and therefore
+    /// also `+05:30`).
     #[must_use]
     pub fn parse(text: &str) -> Option<Self> {
         if let Ok(hours) = text.parse::<f64>() {
@@ -87,7 +88,7 @@ impl TimeZone {
         Some(Self { rule: Rule::Fixed(sign * seconds), name: text.to_ascii_uppercase() })
     }
 
-    /// A zone as a date literal may end with it: also an abbreviation (`PST`), which `SET TIME ZONE` does not take.
+    /// Parses a zone at the end of a date literal. Unlike `SET TIME ZONE`, this accepts abbreviations (`PST`).
     #[must_use]
     pub(crate) fn parse_in_literal(text: &str) -> Option<Self> {
         let lower = text.to_ascii_lowercase();
@@ -97,13 +98,13 @@ impl TimeZone {
         Self::named(text).or_else(|| Self::posix(text))
     }
 
-    /// The name that `SHOW timezone` gives.
+    /// The name that `SHOW timezone` returns.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.name
     }
 
-    /// The zone as Arrow and DataFusion write it: a name of the tz database or `+hh:mm`. Seconds of an offset are lost.
+    /// The zone's name for Arrow and DataFusion: a name of the tz database or `+hh:mm`. Seconds of an offset are lost.
     #[must_use]
     pub fn arrow_name(&self) -> String {
         match self.rule {
@@ -121,7 +122,7 @@ impl TimeZone {
         self.rule
     }
 
-    /// Seconds east of UTC, where they never change.
+    /// Seconds east of UTC, if the zone's offset never changes.
     #[must_use]
     #[inline]
     pub fn fixed_offset_s(&self) -> Option<i32> {
@@ -144,10 +145,33 @@ impl TimeZone {
         }
     }
 
-    /// Seconds east of UTC at a local time in seconds since 1970 local.
+    /// The abbreviation after a time in styles other than ISO: `CET`, or `+04` for a zone without one.
+    pub(crate) fn abbreviation_at(&self, utc_s: i64) -> String {
+        let Rule::Named(tz) = self.rule else { return self.fixed_abbreviation() };
+        let Some(utc) = DateTime::from_timestamp(equivalent_second(utc_s), 0) else { return String::new() };
+        let offset = tz.offset_from_utc_datetime(&utc.naive_utc());
+        if let Some(name) = offset.abbreviation() {
+            return name.to_owned();
+        }
+        let east_s = offset.fix().local_minus_utc();
+        let (sign, minutes) = (if east_s < 0 { '-' } else { '+' }, east_s.unsigned_abs() / 60);
+        let rest = if minutes % 60 == 0 { String::new() } else { format!("{:02}", minutes % 60) };
+        format!("{sign}{:02}{rest}", minutes / 60)
+    }
+
+    /// The letters before the offset, such as `+02` in `<+02>-02`.
+    fn fixed_abbreviation(&self) -> String {
+        let name = self.name.strip_prefix("Etc/").unwrap_or(&self.name);
+        match name.strip_prefix('<').and_then(|quoted| quoted.split_once('>')) {
+            Some((letters, _)) => letters.to_owned(),
+            None => name.chars().take_while(char::is_ascii_alphabetic).collect(),
+        }
+    }
+
+    /// Seconds east of UTC at a local time, given in seconds since 1970.
     ///
-    /// A time that a clock change skips counts as before the change, one that comes twice as after it (PostgreSQL's
-    /// `DetermineTimeZoneOffset`).
+    /// A time that a clock change skips uses the offset before the change. A time that occurs twice uses the offset
+    /// after it (PostgreSQL's `DetermineTimeZoneOffset`).
     #[must_use]
     pub fn offset_s_at_local(&self, local_s: i64) -> i32 {
         let Rule::Named(_) = self.rule else { return self.offset_s_at(local_s) };
@@ -166,7 +190,7 @@ impl TimeZone {
         }
     }
 
-    /// The offset of a whole local day, where no clock change is near it.
+    /// The offset for a whole local day. `None` if there may be a clock change close to it.
     #[must_use]
     pub(crate) fn offset_s_of_day(&self, days: i64) -> Option<i32> {
         let Rule::Named(_) = self.rule else { return self.fixed_offset_s() };
@@ -175,14 +199,14 @@ impl TimeZone {
         offsets.iter().all(|offset| *offset == offsets[0]).then_some(offsets[0])
     }
 
-    /// Microseconds since 1970 local of a moment. Infinities stay.
+    /// Local time in microseconds since 1970, for a point in time. Infinities stay.
     #[must_use]
     pub fn to_local_us(&self, utc_us: i64) -> i64 {
         let offset = self.offset_s_at(utc_us.div_euclid(US_PER_SECOND));
         shift(utc_us, i64::from(offset))
     }
 
-    /// The moment of a local time in microseconds since 1970 local. Infinities stay.
+    /// The point in time for a local time in microseconds since 1970. Infinities stay.
     #[must_use]
     pub fn to_utc_us(&self, local_us: i64) -> i64 {
         let offset = self.offset_s_at_local(local_us.div_euclid(US_PER_SECOND));
@@ -197,7 +221,7 @@ fn shift(us: i64, seconds: i64) -> i64 {
     us.saturating_add(seconds * US_PER_SECOND)
 }
 
-/// Seconds of `h[h][:mm[:ss]]`.
+/// Seconds in `h[h][:mm[:ss]]`.
 fn clock_seconds(text: &str) -> Option<i32> {
     let mut seconds = 0;
     let mut parts = text.split(':');
@@ -215,8 +239,8 @@ fn clock_seconds(text: &str) -> Option<i32> {
     parts.next().is_none().then_some(seconds)
 }
 
-/// A second with the same clock rules that the tables of the tz database cover: they end in 2100, and PostgreSQL applies
-/// the last rules for ever. Years before 1800 have local mean time, as that year.
+/// A second with the same clock rules, within the range of the tz tables. They end in 2100, but PostgreSQL applies the
+/// last rules for ever. Years before 1800 have the local mean time of that year.
 fn equivalent_second(utc_s: i64) -> i64 {
     const FIRST_S: i64 = -5_364_662_400; // 1800-01-01
     const LAST_S: i64 = 3_786_912_000; // 2090-01-01
@@ -229,7 +253,7 @@ fn equivalent_second(utc_s: i64) -> i64 {
     let days = utc_s.div_euclid(SECONDS_PER_DAY);
     let (year, _, _) = calendar::date_of(days);
     let first_day = calendar::days_of(year, 1, 1);
-    // Some year of 28 in a row without a century in between has the same leap day and weekdays.
+    // Within 28 successive years without a skipped leap year, each combination of leap year and first weekday occurs.
     let twin = (2062..2090)
         .find(|&twin| {
             calendar::is_leap_year(twin) == calendar::is_leap_year(year)

@@ -1,4 +1,5 @@
-//! What fuzzing starts from and what it has found, once more: nothing may come of it but values and errors.
+//! Replays the corpora of the fuzz targets: their seeds and their findings. The only possible results are values and
+//! errors.
 
 use std::path::{Path, PathBuf};
 
@@ -6,7 +7,7 @@ use bytes::BytesMut;
 use meridian_pgtypes::arbitrary::{copy_arbitrary, types, value_arbitrary};
 use meridian_pgtypes::{Encoder, Format, from_text};
 
-/// A text of each of [`types`].
+/// A text for each of [`types`].
 const TEXTS: [&str; 23] = [
     "true",
     "-32768",
@@ -46,7 +47,7 @@ fn corpus(target: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("../../fuzz/corpus").join(target)
 }
 
-/// With `MERIDIAN_WRITE_CORPUS=1`, writes what fuzzing begins with.
+/// Writes a seed for the fuzz targets, if `MERIDIAN_WRITE_CORPUS=1` is set.
 fn keep(target: &str, name: &str, bytes: &[u8]) {
     if std::env::var_os("MERIDIAN_WRITE_CORPUS").is_some() {
         std::fs::create_dir_all(corpus(target)).unwrap();
@@ -58,7 +59,7 @@ fn replay(target: &str, run: fn(&[u8])) {
     let mut count = 0;
     for file in std::fs::read_dir(corpus(target)).unwrap() {
         let path = file.unwrap().path();
-        // Named before it is run: a panic shows which one it was.
+        // Printed before the run, so that a panic can be assigned to its file.
         println!("{}", path.display());
         run(&std::fs::read(path).unwrap());
         count += 1;

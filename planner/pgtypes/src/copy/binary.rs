@@ -1,21 +1,22 @@
-//! COPY's binary format: the signature, flags (`i32`), an extension (`i32` length and bytes); then per row a count of
-//! fields (`i16`) and per field its length (`i32`, -1: NULL) and bytes; a count of -1 ends the data.
+//! COPY's binary format. It begins with the signature, flags (`i32`) and an extension (`i32` length and bytes). Each
+//! row has a count of fields (`i16`), and each field has its length (`i32`, -1 for NULL) and its bytes. A count of -1
+//! ends the data.
 
 use super::error::CopyError;
-use super::rows::{ROW_BYTES_MAX, Rows};
+use super::rows::{ROW_BYTES_MAX, ROW_MIB_MAX, Rows};
 use crate::error::{BAD_COPY_FILE, TOO_LARGE, ValueError};
 
 pub(super) const SIGNATURE: &[u8; 11] = b"PGCOPY\n\xff\r\n\0";
-/// Flag of rows that start with an OID, which PostgreSQL 12 gave up.
+/// Flag for rows that begin with an OID. PostgreSQL 12 removed them.
 const FLAG_OIDS: i32 = 1 << 16;
-/// Flags that a reader must know.
+/// Flags that a reader must refuse if it does not know them.
 const FLAGS_CRITICAL: i32 = !0xffff;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum State {
     Header,
     Rows,
-    /// The count of -1 has come.
+    /// The end marker, a count of -1, was read.
     Ended,
 }
 
@@ -26,7 +27,7 @@ pub(super) struct BinaryReader {
     line: u64,
 }
 
-/// The next bytes have not come yet.
+/// The result when more bytes are needed.
 const MORE: Result<Option<usize>, CopyError> = Ok(None);
 
 impl BinaryReader {
@@ -34,7 +35,8 @@ impl BinaryReader {
         Self { state: State::Header, line: 0 }
     }
 
-    /// Reads what is whole at the start of `data`, returns the bytes read, `None` if nothing is.
+    /// Reads one complete part (header or row) at the start of `data`, and returns its length. `None` if the part is
+    /// incomplete.
     pub(super) fn step(&mut self, data: &[u8], rows: &mut Rows) -> Result<Option<usize>, CopyError> {
         match self.state {
             State::Header => self.header(data),
@@ -47,7 +49,7 @@ impl BinaryReader {
         }
     }
 
-    /// Checks what is left at the end of the data. A missing end mark is forgiven, as PostgreSQL does.
+    /// Checks the rest at the end of the data. A missing end marker is accepted, as in PostgreSQL.
     pub(super) fn finish(&mut self, rest: &[u8], rows: &Rows) -> Result<(), CopyError> {
         match self.state {
             State::Header if rest.len() < SIGNATURE.len() => Err(self.bad("COPY file signature not recognized")),
@@ -121,7 +123,7 @@ impl BinaryReader {
         Ok(Some(end))
     }
 
-    /// Where the row ends, `None` if that has not come yet.
+    /// The end of the row; `None` if the row is incomplete.
     fn row_end(&mut self, data: &[u8], rows: &Rows) -> Result<Option<usize>, CopyError> {
         let mut end = 2_usize;
         for column in &rows.columns {
@@ -149,10 +151,10 @@ impl BinaryReader {
 }
 
 pub(super) fn row_too_long() -> ValueError {
-    ValueError::new(TOO_LARGE, format!("row of COPY data is longer than {ROW_BYTES_MAX} bytes"))
+    ValueError::new(TOO_LARGE, format!("row of COPY data is longer than {ROW_MIB_MAX} MiB"))
 }
 
-/// The column in whose field the data ends.
+/// The column whose field is cut off by the end of the data.
 fn cut_column<'a>(rest: &[u8], rows: &'a Rows) -> &'a str {
     let mut end = 2_usize;
     for column in &rows.columns {

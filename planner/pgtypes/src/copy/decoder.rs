@@ -1,4 +1,4 @@
-//! COPY data into record batches.
+//! Decodes COPY data into record batches.
 
 use arrow::array::RecordBatch;
 use meridian_proto::SqlType;
@@ -7,22 +7,25 @@ use meridian_proto::modifier::Modifier;
 use super::binary::{BinaryReader, row_too_long};
 use super::error::CopyError;
 use super::fields::Fields;
+use super::hints;
 use super::lines::{Found, LineScanner};
 use super::options::{CopyFormat, CopyHeader, CopyOptions};
 use super::rows::{ROW_BYTES_MAX, Rows};
+use crate::encoding::Encoding;
 use crate::error::{BAD_COPY_FILE, ValueError};
 use crate::format::Format;
 use crate::types::string;
 
-/// Room for the data of a slice and of the row before it, usually.
+/// Capacity that is kept for incomplete rows. It usually suffices for a slice with the start of a row before it.
 const REST_BYTES: usize = 1 << 20;
 
-/// Reads COPY data that arrives in slices cut anywhere. Rows are converted as soon as they are whole.
+/// Reads COPY data that arrives in arbitrary slices. Each row is converted as soon as it is complete.
 pub struct CopyDecoder {
     reader: Reader,
     rows: Rows,
-    /// Data whose row is not whole yet.
+    /// Data of the incomplete row, as UTF-8.
     rest: Vec<u8>,
+    encoding: Encoding,
     failed: Option<CopyError>,
 }
 
@@ -35,36 +38,37 @@ impl CopyDecoder {
     #[must_use]
     pub fn new(options: CopyOptions, columns: &[(String, SqlType)], format: Format) -> Self {
         let rows = Rows::new(columns, &options, format);
+        let encoding = options.encoding.unwrap_or_default();
         let reader = match options.format {
             CopyFormat::Binary => Reader::Binary(BinaryReader::new()),
             CopyFormat::Text | CopyFormat::Csv => Reader::Lines(Box::new(LineReader::new(options))),
         };
-        Self { reader, rows, rest: Vec::new(), failed: None }
+        Self { reader, rows, rest: Vec::new(), encoding, failed: None }
     }
 
-    /// The modifiers of the columns' types.
+    /// Sets the type modifiers of the columns.
     #[must_use]
     pub fn with_modifiers(mut self, modifiers: &[Option<Modifier>]) -> Self {
         self.rows.set_modifiers(modifiers);
         self
     }
 
-    /// Limits the rows of a batch; 65536 otherwise.
+    /// Limits the number of rows in a batch. The default is 65536.
     #[must_use]
     pub fn with_batch_rows(mut self, rows_max: usize) -> Self {
         self.rows.set_rows_max(rows_max);
         self
     }
 
-    /// Reads the next slice. After an error every call returns it again.
+    /// Reads the next slice. After an error, every further call returns that error.
     pub fn push(&mut self, data: &[u8]) -> Result<(), CopyError> {
         self.check()?;
         let result = self.read(data, false);
         self.keep_error(result)
     }
 
-    /// The oldest full batch, else all rows so far if they are at least `min_rows`. Call until `None`, after every push:
-    /// so no more than a slice's rows wait here.
+    /// Returns the oldest full batch. If there is none, returns the rows so far, provided that there are at least
+    /// `min_rows`. Call it after every push until it returns `None`, so that only the rows of one slice are buffered.
     pub fn take_batch(&mut self, min_rows: usize) -> Option<RecordBatch> {
         match self.rows.take(min_rows) {
             Ok(batch) => batch,
@@ -75,19 +79,19 @@ impl CopyDecoder {
         }
     }
 
-    /// Bytes held of rows that are not whole or not taken yet.
+    /// Memory for incomplete rows, and for rows that were not taken yet.
     #[must_use]
     pub fn held_bytes(&self) -> usize {
         self.rest.capacity() + self.rows.held_bytes()
     }
 
-    /// Rows read so far, taken or not.
+    /// Number of rows that were read so far.
     #[must_use]
     pub fn row_count(&self) -> u64 {
         self.rows.total()
     }
 
-    /// The end of the data. Returns rows not taken yet; call again until `None`.
+    /// Ends the data and returns the remaining rows. Call it until it returns `None`.
     pub fn finish(&mut self) -> Result<Option<RecordBatch>, CopyError> {
         self.check()?;
         let result = self.read(&[], true);
@@ -109,18 +113,21 @@ impl CopyDecoder {
     }
 
     fn read(&mut self, data: &[u8], is_last: bool) -> Result<(), CopyError> {
-        self.rest.extend_from_slice(data);
         let mut done = 0;
         match &mut self.reader {
             Reader::Lines(lines) => {
+                let decoded = self.encoding.decode_into(data, &mut self.rest);
                 while let Some(length) = lines.step(&self.rest[done..], is_last, &mut self.rows)? {
                     done += length;
                 }
+                // The rows before the invalid byte are converted first, and their errors take precedence.
+                decoded.map_err(|error| CopyError::at_line(error, lines.line + 1))?;
                 if is_last {
                     lines.finish(&self.rows)?;
                 }
             }
             Reader::Binary(binary) => {
+                self.rest.extend_from_slice(data);
                 while let Some(length) = binary.step(&self.rest[done..], &mut self.rows)? {
                     done += length;
                 }
@@ -131,7 +138,7 @@ impl CopyDecoder {
             }
         }
         self.rest.drain(..done);
-        // After a row of extraordinary length.
+        // Frees the memory of an extraordinarily long row.
         if self.rest.len() <= REST_BYTES && self.rest.capacity() > 4 * REST_BYTES {
             self.rest.shrink_to(REST_BYTES);
         }
@@ -144,10 +151,10 @@ struct LineReader {
     options: CopyOptions,
     scanner: LineScanner,
     fields: Fields,
-    /// The last line that was read.
+    /// Number of the last line that was read.
     line: u64,
     has_header: bool,
-    /// The end marker has come: what follows is not looked at.
+    /// Whether the end marker was read. Any data after it is ignored.
     has_ended: bool,
 }
 
@@ -158,7 +165,7 @@ impl LineReader {
         Self { options, scanner, fields: Fields::default(), line: 0, has_header, has_ended: false }
     }
 
-    /// Reads the row at the start of `data`, returns its bytes, `None` if it is not whole or there is none.
+    /// Reads the row at the start of `data` and returns its length. `None` if there is no complete row.
     #[inline]
     fn step(&mut self, data: &[u8], is_last: bool, rows: &mut Rows) -> Result<Option<usize>, CopyError> {
         if data.is_empty() {
@@ -180,13 +187,22 @@ impl LineReader {
                 (end, data.len(), has_special)
             }
             Found::More if is_last => (data.len(), data.len(), true),
-            Found::More if data.len() > ROW_BYTES_MAX => return Err(CopyError::at_line(row_too_long(), line)),
+            Found::More if data.len() > ROW_BYTES_MAX => {
+                let mut error = CopyError::at_line(row_too_long(), line);
+                error.hint = hints::of_endless_row(self.scanner.is_in_quotes(), line);
+                return Err(error);
+            }
             Found::More => return Ok(None),
         };
         self.line = line + self.scanner.inner_lines();
         self.scanner.start_row();
-        self.row(&data[..next], end, has_special, rows)?;
-        Ok(Some(next))
+        match self.row(&data[..next], end, has_special, rows) {
+            Ok(()) => Ok(Some(next)),
+            Err(mut error) => {
+                hints::explain(&mut error, &data[..end], &self.options, rows);
+                Err(error)
+            }
+        }
     }
 
     #[inline]
@@ -209,7 +225,7 @@ impl LineReader {
         rows.finish_row(end).map_err(|error| self.in_line(error, text))
     }
 
-    /// At the end of the data: a header that must match must have come.
+    /// Checks at the end of the data that a required header was there.
     fn finish(&mut self, rows: &Rows) -> Result<(), CopyError> {
         if self.has_header && self.options.header == CopyHeader::Match && !self.has_ended {
             self.line += 1;
@@ -218,7 +234,7 @@ impl LineReader {
         Ok(())
     }
 
-    /// Puts a field into its column.
+    /// Converts a field and appends it to its column.
     #[inline]
     fn convert(&self, place: usize, row: &str, rows: &mut Rows) -> Result<(), CopyError> {
         let null = self.options.null.as_str();
@@ -242,7 +258,8 @@ impl LineReader {
         Ok(())
     }
 
-    /// PostgreSQL sees too many fields before it converts any, and a missing one when it comes to it.
+    /// The error for a wrong number of fields. As in PostgreSQL, extra fields are reported before any field is
+    /// converted, but a missing field only after the fields before it.
     #[cold]
     fn wrong_count(&self, row: &str, rows: &mut Rows) -> Result<(), CopyError> {
         let count = self.fields.len();

@@ -1,4 +1,4 @@
-//! Record batches into COPY data.
+//! Encodes record batches as COPY data.
 
 use arrow::array::RecordBatch;
 use bytes::{BufMut, Bytes, BytesMut};
@@ -9,17 +9,17 @@ use super::options::{CopyFormat, CopyHeader, CopyOptions};
 use crate::encoder::Encoder;
 use crate::format::Format;
 
-/// Writes COPY data, one message per row as clients expect it.
+/// Encodes COPY data, with one message per row as clients expect it.
 pub struct CopyEncoder {
     options: CopyOptions,
     columns: Vec<(String, SqlType)>,
     format: Format,
-    /// Columns whose values are always quoted.
+    /// Whether each column's values are always quoted.
     force_quote: Vec<bool>,
-    /// Bytes that a value cannot hold without quotes (csv) or a backslash (text).
+    /// Whether each byte requires quotes (csv) or a backslash (text).
     is_special: [bool; 256],
     has_header: bool,
-    /// Bytes of a message, by the last one.
+    /// Length of the last message, as an estimate for the next one.
     message_bytes: usize,
 }
 
@@ -45,7 +45,7 @@ impl CopyEncoder {
         }
     }
 
-    /// Appends the payloads of CopyData messages for a batch, the header before the first.
+    /// Appends the payloads of the CopyData messages for a batch. The header comes before the first one.
     pub fn encode(&mut self, batch: &RecordBatch, messages: &mut Vec<Bytes>) {
         let encoders: Vec<Encoder> = self
             .columns
@@ -65,7 +65,7 @@ impl CopyEncoder {
         }
     }
 
-    /// Appends what ends the data; the header too if there were no rows.
+    /// Appends the end of the data, and the header if there were no rows.
     pub fn finish(&mut self, messages: &mut Vec<Bytes>) {
         let mut out = BytesMut::new();
         self.header(&mut out, messages);
@@ -75,7 +75,8 @@ impl CopyEncoder {
         }
     }
 
-    /// Writes the header once: in text and csv as a message, in binary in front of the next one, where clients look for it.
+    /// Writes the header once. In text and csv it is a message of its own. In binary it precedes the next message's
+    /// data, where clients look for it.
     fn header(&mut self, out: &mut BytesMut, messages: &mut Vec<Bytes>) {
         if std::mem::replace(&mut self.has_header, true) {
             return;
@@ -116,7 +117,7 @@ impl CopyEncoder {
         out.put_u8(b'\n');
     }
 
-    /// Puts quotes or escapes around and into the value at the end of `out`, where it needs them.
+    /// Quotes or escapes the value at the end of `out`, if necessary.
     fn protect(&self, start: usize, force_quote: bool, out: &mut BytesMut) {
         let value = &out[start..];
         let has_special = value.iter().any(|byte| self.is_special[usize::from(*byte)]);
@@ -127,7 +128,7 @@ impl CopyEncoder {
             }
             return;
         }
-        // `\.` alone on a line would end the data.
+        // A line with just `\.` would end the data.
         let is_marker = self.columns.len() == 1 && value == b"\\.";
         if has_special || force_quote || is_marker || value == self.options.null.as_bytes() {
             let value = out.split_off(start);
@@ -168,7 +169,7 @@ impl CopyEncoder {
 }
 
 fn write_binary_row(encoders: &[Encoder], row: usize, out: &mut BytesMut) {
-    // PostgreSQL has at most 1600 columns; more than the count can tell cannot be planned.
+    // A query has far fewer columns than an i16 can count.
     out.put_i16(i16::try_from(encoders.len()).unwrap_or(i16::MAX));
     for encoder in encoders {
         encoder.binary_field(row, out);

@@ -1,8 +1,8 @@
-//! What is wrong with COPY data, and where.
+//! Errors in COPY data, with their position.
 
 use crate::error::ValueError;
 
-/// Refused COPY data. `line` counts from 1, the header included; 0 when no line is to blame.
+/// An error in COPY data. `line` counts from 1 and includes the header. It is 0 if the error does not belong to a line.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct CopyError {
@@ -13,15 +13,15 @@ pub struct CopyError {
     pub line: u64,
     /// The column whose value was refused.
     pub column: Option<String>,
-    /// The refused value with a column, else the whole line, where it can be shown.
+    /// The refused value if there is a column, otherwise the whole line. `None` if it cannot be shown.
     pub value: Option<String>,
-    /// Binary data is not shown.
+    /// Whether the data is binary, and so is not shown.
     pub(crate) is_binary: bool,
-    /// What the value's type says of the place within the value.
+    /// The position within the value, as described by its type.
     pub(crate) value_context: Option<String>,
 }
 
-/// Bytes of a value or line that PostgreSQL shows in an error's context.
+/// Most bytes of a value or line in an error's context, as in PostgreSQL.
 const SHOWN_BYTES_MAX: usize = 100;
 
 impl CopyError {

@@ -1,24 +1,24 @@
-//! A row of text or csv data cut into its fields.
+//! Splits a row of text or csv data into its fields.
 
 use super::options::{CopyFormat, CopyOptions};
 use crate::error::{BAD_COPY_FILE, ValueError};
 use crate::types::string;
 use crate::types::uuid::digit;
 
-/// The fields of one row, kept to be filled again by the next.
+/// The fields of one row. The buffers are reused for the next row.
 #[derive(Debug, Default)]
 pub(super) struct Fields {
-    /// Fields of a plain row: where each ends in it.
+    /// End of each field within the row. Used for rows without quotes and escapes.
     ends: Vec<u32>,
-    /// Fields of a row with quotes or escapes, without them.
+    /// The fields without quotes and escapes. Used for all other rows.
     texts: String,
-    /// Where each ends in `texts`, and whether it is NULL.
+    /// End of each field in `texts`, and whether it is NULL.
     text_ends: Vec<(usize, bool)>,
     is_plain: bool,
 }
 
 impl Fields {
-    /// Cuts a row into fields. `has_special`: it holds quotes or backslashes.
+    /// Splits a row into fields. `has_special`: the row has quotes or backslashes.
     #[inline]
     pub(super) fn split(&mut self, row: &str, has_special: bool, options: &CopyOptions) -> Result<(), ValueError> {
         self.is_plain = !has_special;
@@ -39,12 +39,12 @@ impl Fields {
         if self.is_plain { self.ends.len() } else { self.text_ends.len() }
     }
 
-    /// A field of the row that was split last, `None` if it is NULL.
+    /// A field of the last row; `None` for NULL.
     #[inline]
     pub(super) fn get<'a>(&'a self, place: usize, row: &'a str, null: &str) -> Option<&'a str> {
         if self.is_plain {
             let start = if place == 0 { 0 } else { self.ends[place - 1] as usize + 1 };
-            // Delimiters are ASCII, so that the ends are always between characters.
+            // Delimiters are ASCII, so every end is a character boundary.
             let field = row.get(start..self.ends[place] as usize).unwrap_or_default();
             return if is_null(field, null) { None } else { Some(field) };
         }
@@ -57,7 +57,8 @@ impl Fields {
         self.text_ends.push((self.texts.len(), is_null));
     }
 
-    /// Quotes may start and end anywhere in a field; inside, the escape takes a quote or an escape.
+    /// Splits a csv row. Quotes may begin and end anywhere in a field. Within quotes, the escape character precedes a
+    /// quote or another escape.
     fn split_csv(&mut self, row: &str, options: &CopyOptions) -> Result<(), ValueError> {
         let CopyOptions { delimiter, quote, escape, null, .. } = options;
         let bytes = row.as_bytes();
@@ -82,7 +83,7 @@ impl Fields {
         }
     }
 
-    /// Takes what lies between quotes, returns the place behind the closing one.
+    /// Reads up to the closing quote, and returns the position after it.
     fn take_quoted(&mut self, row: &str, start: usize, quote: u8, escape: u8) -> Result<usize, ValueError> {
         let bytes = row.as_bytes();
         let mut place = start;
@@ -110,7 +111,7 @@ impl Fields {
     fn split_text(&mut self, row: &str, options: &CopyOptions) -> Result<(), ValueError> {
         let bytes = row.as_bytes();
         let (mut place, mut field_start, mut text_start) = (0, 0, 0);
-        // Escapes give bytes, which only together need be UTF-8.
+        // Escapes stand for bytes, and only the field as a whole must be valid UTF-8.
         let mut unescaped: Option<Vec<u8>> = None;
         loop {
             let rest = &bytes[place..];
@@ -144,7 +145,7 @@ fn is_null(field: &str, null: &str) -> bool {
     field.len() == null.len() && (field.is_empty() || field == null)
 }
 
-/// Takes the escape behind a backslash, returns the place behind it.
+/// Reads the escape after a backslash, and returns the position after it.
 fn take_escape(bytes: &[u8], place: usize, out: &mut Vec<u8>) -> usize {
     let Some(&byte) = bytes.get(place) else { return place };
     let plain = match byte {
@@ -179,7 +180,7 @@ fn take_digits(bytes: &[u8], start: usize, digits_max: usize, base: u32, out: &m
 
 const LOW_BITS: u64 = 0x7f7f_7f7f_7f7f_7f7f;
 
-/// Finds the ends of the fields of a row without quotes or escapes, eight bytes at a time.
+/// Finds the ends of the fields in a row without quotes and escapes, eight bytes at a time.
 #[inline]
 fn split_plain(row: &[u8], delimiter: u8, ends: &mut Vec<u32>) {
     ends.clear();
@@ -188,7 +189,7 @@ fn split_plain(row: &[u8], delimiter: u8, ends: &mut Vec<u32>) {
     let mut base = 0_u32;
     for word in words {
         let differing = u64::from_le_bytes(*word) ^ pattern;
-        // The top bit of each byte that does not differ.
+        // Sets the top bit of each byte that is equal to the delimiter.
         let mut equal = !(((differing & LOW_BITS) + LOW_BITS) | differing | LOW_BITS);
         while equal != 0 {
             ends.push(base + equal.trailing_zeros() / 8);

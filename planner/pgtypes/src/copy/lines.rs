@@ -1,29 +1,29 @@
-//! Where the rows of text and csv data end.
+//! Finds the ends of the rows in text and csv data.
 
 use memchr::memchr3;
 
 use super::options::{CopyFormat, CopyOptions};
 use crate::error::{BAD_COPY_FILE, ValueError};
 
-/// What lies at the start of the data.
+/// The result of a search at the start of the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Found {
-    /// A row and its newline.
+    /// A complete row.
     Row {
-        /// Behind the row's last byte.
+        /// Position after the row's last byte, without the newline.
         end: usize,
-        /// Where the next row starts.
+        /// Start of the next row.
         next: usize,
-        /// Whether the row holds quotes (csv) or backslashes (text).
+        /// Whether the row has quotes (csv) or backslashes (text).
         has_special: bool,
     },
-    /// The end marker `\.`, the row before it perhaps not empty.
+    /// The end marker `\.`. It ends a row, which may be empty.
     Marker { end: usize, has_special: bool },
-    /// The row's end has not come yet.
+    /// The row is incomplete.
     More,
 }
 
-/// The newline of the first row is that of all.
+/// The kind of newline. The first row determines it for all others.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Newline {
     Unknown,
@@ -32,18 +32,19 @@ enum Newline {
     CrLf,
 }
 
-/// Finds row ends. Between calls for one row it keeps its place, so that a row that comes in many pieces is looked at once.
+/// Finds the ends of rows. It remembers its position in an incomplete row, so that a row that arrives in many slices is
+/// searched only once.
 #[derive(Debug)]
 pub(super) struct LineScanner {
     is_csv: bool,
     quote: u8,
     escape: u8,
     newline: Newline,
-    /// Bytes of the present row that were looked at.
+    /// Number of bytes of the current row that were searched.
     scanned: usize,
     is_in_quotes: bool,
     has_special: bool,
-    /// Newlines inside quotes of the present row.
+    /// Newlines within quotes in the current row.
     inner_lines: u64,
 }
 
@@ -61,12 +62,17 @@ impl LineScanner {
         }
     }
 
-    /// Lines that the present row takes beyond its first, so far.
+    /// Number of lines that the current row has so far, without the first.
     pub(super) fn inner_lines(&self) -> u64 {
         self.inner_lines
     }
 
-    /// Looks for the end of the row at the start of `data`; `is_last` if nothing will follow.
+    /// Whether the searched part of the current row ends within quotes.
+    pub(super) fn is_in_quotes(&self) -> bool {
+        self.is_in_quotes
+    }
+
+    /// Looks for the end of the row at the start of `data`. `is_last`: no more data will follow.
     #[inline]
     pub(super) fn find(&mut self, data: &[u8], is_last: bool) -> Result<Found, ValueError> {
         let found = if self.is_csv { self.find_csv(data, is_last)? } else { self.find_text(data, is_last)? };
@@ -78,7 +84,7 @@ impl LineScanner {
         Ok(found)
     }
 
-    /// Starts to count the inner lines of another row.
+    /// Resets the count of inner lines for a new row.
     #[inline]
     pub(super) fn start_row(&mut self) {
         self.inner_lines = 0;
@@ -101,7 +107,7 @@ impl LineScanner {
                 return Ok(Found::More);
             };
             let place = self.scanned + offset;
-            // A quote that is a newline character would never end a row: not asked for by anyone, but allowed.
+            // With a newline character as the quote, no row would ever end. This is allowed, but useless.
             if data[place] == self.quote {
                 self.has_special = true;
                 self.is_in_quotes = true;
@@ -112,7 +118,7 @@ impl LineScanner {
         }
     }
 
-    /// Moves behind the closing quote; `false` if it has not come yet.
+    /// Moves to the position after the closing quote. Returns `false` if that quote has not arrived yet.
     fn skip_quoted(&mut self, data: &[u8], is_last: bool) -> bool {
         let counted = if self.newline == Newline::Lf { b'\n' } else { b'\r' };
         loop {
@@ -158,7 +164,7 @@ impl LineScanner {
             }
             match data.get(place + 1) {
                 Some(b'.') => return self.text_marker(data, place, is_last),
-                // Whatever follows a backslash is data, a newline too.
+                // The character after a backslash is always data, even a newline.
                 Some(_) => self.scanned = place + 2,
                 None => {
                     self.scanned = if is_last { data.len() } else { place };
@@ -211,7 +217,7 @@ impl LineScanner {
         }
     }
 
-    /// The newline behind a marker: `Ok(None)` if it has not come yet.
+    /// Checks for the newline after a marker. `Ok(None)` if it has not arrived yet.
     fn marker_end(&self, rest: &[u8], is_last: bool) -> Result<Option<()>, MarkerFault> {
         let mut rest = rest;
         if self.newline == Newline::CrLf {
@@ -242,7 +248,7 @@ impl LineScanner {
         }
     }
 
-    /// In csv a marker stands alone on its line; what only begins like one is data (`None`).
+    /// Looks for a marker. In csv it must be alone on its line; otherwise the line is data, and the result is `None`.
     fn csv_marker(&mut self, data: &[u8], is_last: bool) -> Result<Option<Found>, ValueError> {
         match data.get(1) {
             None if !is_last => return Ok(Some(Found::More)),

@@ -1,8 +1,8 @@
-//! COPY's text, csv and binary formats, in and out.
+//! Reads and writes COPY's text, csv and binary formats.
 //!
-//! In: [`CopyDecoder`] takes data cut anywhere. A scanner finds the end of each row, remembering how far it looked; a row
-//! is cut into fields, and each field goes straight into its column's builder. Out: [`CopyEncoder`] writes one message per
-//! row.
+//! [`CopyDecoder`] reads data that arrives in arbitrary slices. A scanner finds the end of each row and remembers how
+//! far it has searched. The row is split into fields, and each field is appended directly to its column's builder.
+//! [`CopyEncoder`] writes one message per row.
 
 #![expect(
     clippy::result_large_err,
@@ -17,10 +17,12 @@ mod fields;
 mod lines;
 mod rows;
 
+mod hints;
+
 mod decoder;
 mod encoder;
 
 pub use decoder::CopyDecoder;
 pub use encoder::CopyEncoder;
 pub use error::CopyError;
-pub use options::{CopyColumns, CopyDirection, CopyFormat, CopyHeader, CopyOptionValue, CopyOptions};
+pub use options::{CopyColumns, CopyDirection, CopyFormat, CopyHeader, CopyOptionValue, CopyOptions, encoding};

@@ -1,5 +1,6 @@
 //! The options of a COPY statement.
 
+use crate::encoding::Encoding;
 use crate::error::{INVALID_PARAMETER, NOT_SUPPORTED, ValueError};
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -14,13 +15,13 @@ pub enum CopyFormat {
 pub enum CopyHeader {
     #[default]
     None,
-    /// In: the first line is skipped. Out: it is written.
+    /// COPY FROM skips the first line; COPY TO writes it.
     Present,
-    /// In: the first line must name the columns.
+    /// COPY FROM only: the first line must have the names of the columns.
     Match,
 }
 
-/// A choice of columns by name.
+/// A selection of columns by name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum CopyColumns {
     #[default]
@@ -39,7 +40,7 @@ impl CopyColumns {
         }
     }
 
-    /// The first name that is not among `columns`.
+    /// The first selected name that is not in `columns`.
     fn unknown<'a>(&'a self, columns: &[&str]) -> Option<&'a str> {
         match self {
             Self::Named(names) => names.iter().map(String::as_str).find(|name| !columns.contains(name)),
@@ -56,10 +57,10 @@ pub enum CopyDirection {
     Out,
 }
 
-/// The value of an option as it was written.
+/// The value of an option as the statement gives it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CopyOptionValue {
-    /// `HEADER` alone.
+    /// No value, as in `HEADER`.
     None,
     /// A word, number or string.
     Text(String),
@@ -69,7 +70,7 @@ pub enum CopyOptionValue {
     List(Vec<String>),
 }
 
-/// The options of a COPY statement, the format's defaults filled in.
+/// The options of a COPY statement, including the defaults of its format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CopyOptions {
     pub format: CopyFormat,
@@ -81,6 +82,8 @@ pub struct CopyOptions {
     pub force_quote: CopyColumns,
     pub force_not_null: CopyColumns,
     pub force_null: CopyColumns,
+    /// Encoding of the data; `None` for the client's encoding.
+    pub encoding: Option<Encoding>,
 }
 
 impl Default for CopyOptions {
@@ -116,10 +119,11 @@ impl CopyOptions {
             force_quote: CopyColumns::None,
             force_not_null: CopyColumns::None,
             force_null: CopyColumns::None,
+            encoding: None,
         }
     }
 
-    /// Reads the list of options behind WITH, names in lower case, and checks that they fit together.
+    /// Reads the options after WITH, whose names are in lower case. Refuses options that contradict each other.
     pub fn try_new(list: &[(String, CopyOptionValue)], direction: CopyDirection) -> Result<Self, ValueError> {
         let given = Given::read(list)?;
         let mut options = Self::of_format(given.format.unwrap_or_default());
@@ -164,6 +168,7 @@ impl CopyOptions {
         options.force_quote = given.force_quote.unwrap_or_default();
         options.force_not_null = given.force_not_null.unwrap_or_default();
         options.force_null = given.force_null.unwrap_or_default();
+        options.encoding = given.encoding;
         options.check_forced(direction)?;
         Ok(options)
     }
@@ -175,7 +180,7 @@ impl CopyOptions {
         if self.null.contains(['\r', '\n']) {
             return Err(invalid("COPY null representation cannot use newline or carriage return"));
         }
-        // Letters and digits would be read as what follows a backslash.
+        // A letter or digit as the delimiter could not be distinguished from an escape.
         let is_ambiguous = b"\\.abcdefghijklmnopqrstuvwxyz0123456789".contains(&self.delimiter);
         if self.format == CopyFormat::Text && is_ambiguous {
             return Err(invalid(format!("COPY delimiter cannot be \"{}\"", char::from(self.delimiter))));
@@ -211,7 +216,7 @@ impl CopyOptions {
         Ok(())
     }
 
-    /// Checks that the forced columns are among the columns that are copied.
+    /// Checks that the columns of the FORCE options are copied.
     pub fn check_columns(&self, columns: &[&str]) -> Result<(), ValueError> {
         let forced = [
             ("FORCE_QUOTE", &self.force_quote),
@@ -227,14 +232,14 @@ impl CopyOptions {
         Ok(())
     }
 
-    /// `column "x" of relation "t" does not exist`, for whoever resolves names.
+    /// The error `column "x" of relation "t" does not exist`, for callers that look up names.
     #[must_use]
     pub fn unknown_column(column: &str, table: &str) -> ValueError {
         ValueError::new(UNDEFINED_COLUMN, format!("column \"{column}\" of relation \"{table}\" does not exist"))
     }
 }
 
-/// The options as given, each at most once.
+/// The options as given. Each may occur only once.
 #[derive(Default)]
 struct Given {
     format: Option<CopyFormat>,
@@ -246,6 +251,7 @@ struct Given {
     force_quote: Option<CopyColumns>,
     force_not_null: Option<CopyColumns>,
     force_null: Option<CopyColumns>,
+    encoding: Option<Encoding>,
 }
 
 impl Given {
@@ -273,8 +279,8 @@ impl Given {
             "force_quote" => self.force_quote = Some(columns(name, value, true)?),
             "force_not_null" => self.force_not_null = Some(columns(name, value, false)?),
             "force_null" => self.force_null = Some(columns(name, value, false)?),
-            "encoding" => encoding(&text(name, value)?)?,
-            // Rows are never frozen: a hint that pgbench gives.
+            "encoding" => self.encoding = Some(encoding(&text(name, value)?)?),
+            // FREEZE is only a performance hint, which pgbench uses. It has no effect here.
             "freeze" => drop(boolean(name, value)?),
             _ => return Err(ValueError::new(SYNTAX, format!("option \"{name}\" not recognized"))),
         }
@@ -330,12 +336,9 @@ fn columns(name: &str, value: &CopyOptionValue, allows_star: bool) -> Result<Cop
     }
 }
 
-fn encoding(text: &str) -> Result<(), ValueError> {
-    let plain: String = text.chars().filter(char::is_ascii_alphanumeric).collect::<String>().to_ascii_lowercase();
-    match plain.as_str() {
-        "utf8" | "unicode" | "sqlascii" => Ok(()),
-        _ => Err(unsupported(format!("COPY encoding \"{text}\" is not supported; only UTF8 is"))),
-    }
+/// The encoding with this name, for COPY's option.
+pub fn encoding(name: &str) -> Result<Encoding, ValueError> {
+    Encoding::parse(name, || "argument to option \"encoding\" must be a valid encoding name".to_owned())
 }
 
 fn one_byte(text: &str, message: &str) -> Result<u8, ValueError> {

@@ -1,4 +1,4 @@
-//! Rows on their way into record batches.
+//! Collects rows into record batches.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -13,14 +13,15 @@ use crate::builder::ColumnBuilder;
 use crate::error::ValueError;
 use crate::format::Format;
 
-/// Rows of a batch, if their data is short.
+/// Most rows in a batch. Batches with long rows are limited by [`BATCH_BYTES_MAX`].
 pub(super) const BATCH_ROWS_MAX: usize = 65_536;
-/// Bytes of data of a batch: 8192 rows of 512 bytes. Far below what the `i32` offsets of an array can tell apart: one row
-/// is at most [`ROW_BYTES_MAX`].
+/// Most bytes of data in a batch: 8192 rows of 512 bytes. Even with one row of [`ROW_BYTES_MAX`] more, this is far
+/// below the limit of an array with `i32` offsets.
 const BATCH_BYTES_MAX: usize = 4 << 20;
-/// Bytes of one row: a row is kept whole until its end has come.
-pub(super) const ROW_BYTES_MAX: usize = 1 << 30;
-/// Rows that the first batch makes room for.
+/// Longest row. A row is buffered until its end arrives, so a quote that is never closed takes up to twice this memory.
+pub(super) const ROW_BYTES_MAX: usize = ROW_MIB_MAX << 20;
+pub(super) const ROW_MIB_MAX: usize = 64;
+/// Initial capacity of the first batch, in rows.
 const FIRST_CAPACITY: usize = 1024;
 
 /// Collects rows, column by column, into batches.
@@ -29,10 +30,10 @@ pub(super) struct Rows {
     pub format: Format,
     schema: SchemaRef,
     rows_max: usize,
-    /// Rows and bytes of the batch in the making.
+    /// Rows and bytes in the unfinished batch.
     row_count: usize,
     byte_count: usize,
-    /// Rows of all batches.
+    /// Number of rows in all batches.
     total: u64,
     finished: VecDeque<RecordBatch>,
 }
@@ -80,7 +81,7 @@ impl Rows {
         self.rows_max = rows_max.max(1);
     }
 
-    /// Bytes of data of rows that were not taken yet.
+    /// Size of the rows that were not taken yet.
     pub(super) fn held_bytes(&self) -> usize {
         self.byte_count + self.finished.iter().map(RecordBatch::get_array_memory_size).sum::<usize>()
     }
@@ -89,7 +90,7 @@ impl Rows {
         self.total
     }
 
-    /// Ends a row of `bytes` of data whose columns were pushed.
+    /// Ends a row after all its columns were pushed. `bytes`: length of its data.
     #[inline]
     pub(super) fn finish_row(&mut self, bytes: usize) -> Result<(), ValueError> {
         self.row_count += 1;
@@ -101,7 +102,7 @@ impl Rows {
         Ok(())
     }
 
-    /// Makes a batch of the rows so far.
+    /// Turns the rows so far into a batch.
     fn seal(&mut self) -> Result<(), ValueError> {
         let capacity = self.row_count;
         let mut arrays = Vec::with_capacity(self.columns.len());
@@ -111,14 +112,15 @@ impl Rows {
         }
         let options = RecordBatchOptions::new().with_row_count(Some(self.row_count));
         let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options);
-        // Builders and schema come from the same types: only a defect of ours can get here.
+        // Builders and schema are made from the same types, so this fails only because of a bug.
         self.finished.push_back(batch.map_err(|error| ValueError::new("XX000", error.to_string()))?);
         self.row_count = 0;
         self.byte_count = 0;
         Ok(())
     }
 
-    /// The oldest full batch, else the rows so far if they are at least `min_rows` and any.
+    /// Returns the oldest full batch. If there is none, returns the rows so far, provided that there are at least
+    /// `min_rows` and at least one.
     pub(super) fn take(&mut self, min_rows: usize) -> Result<Option<RecordBatch>, ValueError> {
         if self.finished.is_empty() && self.row_count >= min_rows.max(1) {
             self.seal()?;

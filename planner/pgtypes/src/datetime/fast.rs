@@ -1,21 +1,22 @@
-//! ISO dates, times and timestamps, read digit by digit without tokens. What is not of that form is left to the long way.
+//! Parses dates, times and timestamps in ISO form digit by digit, without tokens. Any other form is left to the general
+//! parser.
 
 use meridian_proto::time::US_PER_DAY;
 
 use crate::calendar::{self, SECONDS_PER_DAY, US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
 use crate::zone::{Rule, TimeZone};
 
-/// The last date that a column read, and what its day is: neighbouring rows are mostly of one day.
+/// The last date of a column, with its day number. Adjacent rows are mostly from the same day.
 #[derive(Clone, Debug)]
 pub(crate) struct DayCache {
     /// `YYYY-MM-DD`.
     text: [u8; 10],
     days: i64,
-    /// Zone, local day and offset of the last day without a clock change near it.
+    /// Zone, local day and offset of the last day without a clock change close to it.
     offset: Option<(Rule, i64, i32)>,
 }
 
-/// A local time and, if the text gave it, its zone's seconds east of UTC.
+/// A local time, and the seconds east of UTC if the text has them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Iso {
     pub local_us: i64,
@@ -29,7 +30,7 @@ impl Default for DayCache {
 }
 
 impl DayCache {
-    /// Days since 1970 of a `YYYY-MM-DD`.
+    /// Days since 1970 for a `YYYY-MM-DD`.
     #[inline]
     fn days(&mut self, text: &[u8; 10]) -> Option<i64> {
         if *text != self.text {
@@ -39,7 +40,7 @@ impl DayCache {
         Some(self.days)
     }
 
-    /// Seconds east of UTC of a local time in the session's zone.
+    /// Seconds east of UTC for a local time in the session's zone.
     #[inline]
     pub(super) fn offset_s(&mut self, local_us: i64, zone: &TimeZone) -> i32 {
         if let Some(east_s) = zone.fixed_offset_s() {
@@ -83,14 +84,14 @@ fn two(high: u8, low: u8) -> Option<u32> {
     (high <= 9 && low <= 9).then(|| u32::from(high) * 10 + u32::from(low))
 }
 
-/// `YYYY-MM-DD` alone.
+/// Reads `YYYY-MM-DD`.
 #[inline]
 pub(super) fn read_date(input: &[u8], cache: &mut DayCache) -> Option<i32> {
     let text: &[u8; 10] = input.try_into().ok()?;
     i32::try_from(cache.days(text)?).ok()
 }
 
-/// `hh:mm:ss[.ffffff]` alone.
+/// Reads `hh:mm:ss[.ffffff]`.
 #[inline]
 pub(super) fn read_time(input: &[u8]) -> Option<i64> {
     let (us, rest) = clock(input)?;
@@ -127,7 +128,7 @@ fn signed(sign: u8, hours: u32, minutes: u32) -> Option<i32> {
     is_valid.then_some(if sign == b'-' { -east_s } else { east_s })
 }
 
-/// Microseconds of `hh:mm:ss[.ffffff]` in front, and the rest.
+/// Reads `hh:mm:ss[.ffffff]` at the start. Returns the microseconds and the rest.
 #[inline]
 fn clock(input: &[u8]) -> Option<(i64, &[u8])> {
     let (text, rest) = input.split_first_chunk::<8>()?;

@@ -1,17 +1,19 @@
-//! The tokens of a date literal put together to a date, a time and a zone.
+//! Combines the tokens of a date literal into a date, a time and a zone.
 //!
-//! Each token is read by its kind and by what is known already; a part that comes twice is a fault. Numbers without a name
-//! are taken in the order month, day, year, unless the first has three digits or more: then it is the year.
+//! The meaning of a token depends on its kind and on the parts that are already known. A part that occurs twice is an
+//! error. Numbers without a name are read in the order of DateStyle. If the first one has three or more digits, it is
+//! the year.
 
 use super::Fault;
 use super::tokens::{Kind, Token};
 use super::words::{self, Label, Word};
 use crate::calendar::{self, SECONDS_PER_DAY, US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
+use crate::date_style::DateOrder;
 use crate::format::Format;
 use crate::zone::TimeZone;
 use meridian_proto::time::US_PER_DAY;
 
-/// What a literal says.
+/// The parts that a literal contains.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Fields {
     pub year: i64,
@@ -39,7 +41,7 @@ pub(super) enum Special {
     NegInfinity,
 }
 
-/// Bits of the parts that are known.
+/// One bit for each part that is known.
 mod part {
     pub const YEAR: u32 = 1;
     pub const MONTH: u32 = 2;
@@ -57,10 +59,10 @@ mod part {
     pub const WEEKDAY: u32 = 2048;
 }
 
-/// Hours that a zone can be away from UTC.
+/// Greatest difference between a zone and UTC, in hours.
 const ZONE_HOURS_MAX: i64 = 15;
 
-/// Reads a date with or without a time.
+/// Reads a date, with or without a time.
 pub(super) fn decode(tokens: &[Token], format: &Format) -> Result<Fields, Fault> {
     let decoder = run(tokens, format, false)?;
     if decoder.fields.special.is_some() {
@@ -70,7 +72,7 @@ pub(super) fn decode(tokens: &[Token], format: &Format) -> Result<Fields, Fault>
     Ok(fields)
 }
 
-/// Reads a time of day; a date in front is checked and left out.
+/// Reads a time of day. A date before it is checked and ignored.
 pub(super) fn decode_time(tokens: &[Token], format: &Format) -> Result<Fields, Fault> {
     let decoder = run(tokens, format, true)?;
     decoder.finish_time()
@@ -107,7 +109,7 @@ struct Decoder<'a> {
     is_time: bool,
     fields: Fields,
     seen: u32,
-    /// What the next number is.
+    /// The meaning of the next number, if a label has named it.
     label: Option<Label>,
     has_text_month: bool,
     is_julian: bool,
@@ -123,7 +125,7 @@ impl Decoder<'_> {
         self.seen & parts == parts
     }
 
-    /// Reads one token, returns the parts that it gave.
+    /// Reads one token and returns the parts that it contains.
     fn token(&mut self, place: usize) -> Result<u32, Fault> {
         let text = self.tokens[place].text.as_str();
         match self.tokens[place].kind {
@@ -155,7 +157,7 @@ impl Decoder<'_> {
             None if !self.has(part::MONTH | part::DAY) => return self.date(text),
             _ => {}
         }
-        // The date is known: a name of a zone, or a time with an offset as in `040506-08`.
+        // The date is already known, so this is a zone's name, or a time with an offset as in `040506-08`.
         if text.starts_with(|c: char| c.is_ascii_digit()) || self.label.is_some() {
             if self.label.take().is_some_and(|label| label != Label::Time) {
                 return Err(Fault::Syntax);
@@ -192,7 +194,7 @@ impl Decoder<'_> {
         Ok(part::ZONE)
     }
 
-    /// `2024-01-02`, `1/2/2024`, `2-jan-2024`: text is the month, numbers the rest.
+    /// `2024-01-02`, `1/2/2024`, `2-jan-2024`: letters are the month, numbers the other parts.
     fn date(&mut self, text: &str) -> Result<u32, Fault> {
         let mut parts = date_parts(text)?;
         let mut found = 0;
@@ -289,7 +291,7 @@ impl Decoder<'_> {
         })
     }
 
-    /// A Julian day, its fraction the time of day.
+    /// Reads a Julian day. Its fraction is the time of day.
     fn julian(&mut self, text: &str) -> Result<u32, Fault> {
         let whole = text.split('.').next().unwrap_or_default();
         let days = integer(whole)? + calendar::DAYS_MIN;
@@ -333,7 +335,7 @@ impl Decoder<'_> {
         }
     }
 
-    /// A number alone: what it is follows from what is known.
+    /// Reads a single number. Its meaning depends on the known parts.
     fn number(&mut self, text: &str, seen: u32) -> Result<u32, Fault> {
         let whole = text.split('.').next().unwrap_or_default();
         let value = integer(whole)?;
@@ -348,15 +350,18 @@ impl Decoder<'_> {
             return Ok(part::DAY_OF_YEAR | part::MONTH | part::DAY);
         }
         let is_long = text.len() >= 3;
+        let order = self.format.date_style.order;
+        let is_year = is_long || order == DateOrder::Ymd;
         const YEAR_MONTH: u32 = part::YEAR | part::MONTH;
         const MONTH_DAY: u32 = part::MONTH | part::DAY;
         let found = match seen & part::DATE {
-            0 if is_long => part::YEAR,
+            0 if is_year => part::YEAR,
+            0 if order == DateOrder::Dmy => part::DAY,
             0 | part::YEAR | part::DAY => part::MONTH,
-            part::MONTH if self.has_text_month && is_long => part::YEAR,
+            part::MONTH if self.has_text_month && is_year => part::YEAR,
             part::MONTH => part::DAY,
             YEAR_MONTH if self.has_text_month && is_long && self.has_short_year => {
-                // What was taken for the year must have been the day.
+                // The number that was read as the year must be the day.
                 self.fields.day = self.fields.year;
                 self.fields.year = value;
                 self.has_short_year = false;
@@ -378,7 +383,7 @@ impl Decoder<'_> {
         Ok(found)
     }
 
-    /// Digits without marks: `20240102`, `040506.789`, `0405`.
+    /// Reads digits without separators: `20240102`, `040506.789`, `0405`.
     fn run_together(&mut self, text: &str, seen: u32) -> Result<u32, Fault> {
         let whole = text.split('.').next().unwrap_or_default();
         let has_point = whole.len() < text.len();
@@ -455,7 +460,7 @@ impl Decoder<'_> {
     }
 
     fn text_month(&mut self, month: i64) -> u32 {
-        // `15 jan`: the number that was taken for the month is the day.
+        // `15 jan`: the number that was read as the month is the day.
         let is_swapped = self.has(part::MONTH)
             && !self.has_text_month
             && !self.has(part::DAY)
@@ -468,7 +473,7 @@ impl Decoder<'_> {
         if is_swapped { part::DAY } else { part::MONTH }
     }
 
-    /// `t` between a date and a time.
+    /// Reads the `t` between a date and a time.
     fn iso_time(&mut self, place: usize) -> Result<u32, Fault> {
         let next = self.tokens.get(place + 1).map(|token| token.kind);
         let is_sensible = matches!(next, Some(Kind::Number | Kind::Time | Kind::Date));
@@ -487,7 +492,7 @@ impl Decoder<'_> {
         Ok(part::DATE | part::TIME | part::ZONE)
     }
 
-    /// `now`, `today` and its neighbours, in the session's zone.
+    /// Reads `now`, `today`, `tomorrow` or `yesterday`, in the session's zone.
     fn relative(&mut self, word: Word) -> Result<u32, Fault> {
         if self.is_time && word != Word::Now {
             return Err(Fault::Syntax);
@@ -563,7 +568,7 @@ impl Decoder<'_> {
         Ok(())
     }
 
-    /// Settles the year's century and era; checks month and day.
+    /// Determines the year's century and era, and checks month and day.
     fn check_date(&mut self) -> Result<(), Fault> {
         let fields = &mut self.fields;
         if self.seen & part::YEAR != 0 && !self.is_julian {
@@ -611,7 +616,7 @@ impl Fields {
         calendar::days_of(self.year, self.month as u32, self.day as u32)
     }
 
-    /// Seconds east of UTC of the zone in the literal, else of the session's.
+    /// Seconds east of UTC for the literal's zone, or for the session's if the literal has none.
     pub(super) fn offset_s(&self, local_us: i64, session: &TimeZone) -> i32 {
         let zone = match &self.zone {
             Some(Zone::Offset(east_s)) => return *east_s,
@@ -625,7 +630,7 @@ impl Fields {
     }
 }
 
-/// `h:m`, `h:m:s` or `h:m:s.f`.
+/// A time of the form `h:m`, `h:m:s` or `h:m:s.f`.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Clock {
     pub hour: i64,
@@ -635,7 +640,8 @@ pub(super) struct Clock {
 }
 
 impl Clock {
-    /// Checks minutes and seconds; hours are the caller's to check. `a:b.c` is minutes and seconds.
+    /// Parses a time. Minutes and seconds are checked; the caller must check the hours. `a:b.c` means minutes and
+    /// seconds.
     pub(super) fn parse(text: &str) -> Result<Self, Fault> {
         let (clock, fraction) = match text.find('.') {
             Some(mark) => (&text[..mark], fraction_us(&text[mark..])?),
@@ -662,7 +668,7 @@ impl Clock {
     }
 }
 
-/// Seconds east of UTC of `+hh`, `+hh:mm[:ss]`, `+hhmm`.
+/// Seconds east of UTC for `+hh`, `+hh:mm[:ss]` or `+hhmm`.
 pub(super) fn displacement(text: &str) -> Result<i32, Fault> {
     let (sign, digits) = match text.as_bytes().first() {
         Some(b'-') => (-1, &text[1..]),
@@ -688,7 +694,7 @@ pub(super) fn displacement(text: &str) -> Result<i32, Fault> {
     i32::try_from(hours * 3600 + minutes * 60 + seconds).map(|east_s| sign * east_s).map_err(|_| Fault::Displacement)
 }
 
-/// The parts of a date, without what stands between them.
+/// The parts of a date without their separators.
 fn date_parts(text: &str) -> Result<Vec<&str>, Fault> {
     let mut parts = Vec::new();
     let mut rest = text;
@@ -699,13 +705,13 @@ fn date_parts(text: &str) -> Result<Vec<&str>, Fault> {
         let inside = |c: char| if is_digit { c.is_ascii_digit() } else { c.is_ascii_alphabetic() };
         let length = rest.find(|c| !inside(c)).unwrap_or(rest.len());
         parts.push(&rest[..length]);
-        // The character behind a part is its end and nothing else, whatever it is.
+        // Exactly one character after a part is its separator, whatever it is.
         rest = rest.get(length + 1..).unwrap_or_default();
     }
     Ok(parts)
 }
 
-/// A number without sign that C's `int` holds.
+/// Parses a number without a sign that fits an `i32`.
 pub(super) fn integer(text: &str) -> Result<i64, Fault> {
     if text.is_empty() || !text.bytes().all(|b| b.is_ascii_digit()) {
         return Err(Fault::Syntax);
@@ -713,12 +719,12 @@ pub(super) fn integer(text: &str) -> Result<i64, Fault> {
     text.parse::<i32>().map(i64::from).map_err(|_| Fault::Overflow)
 }
 
-/// As [`integer`]; no digits at all are 0, as C has it.
+/// Like [`integer`], but an empty text is 0, as in C.
 fn integer_or_none(text: &str) -> Result<i64, Fault> {
     if text.is_empty() { Ok(0) } else { integer(text) }
 }
 
-/// Microseconds of `.fff`, rounded.
+/// The microseconds in a fraction `.fff`, rounded.
 pub(super) fn fraction_us(text: &str) -> Result<i64, Fault> {
     if text == "." {
         return Ok(0);

@@ -1,6 +1,7 @@
-//! Interval literals: `1 day 02:03:04`, `1.5 hours`, `300.000s`, `5m`, `@ 1 day ago`, `1-2` (years and months), ISO 8601.
+//! Parses interval literals: `1 day 02:03:04`, `1.5 hours`, `300.000s`, `5m`, `@ 1 day ago`, `1-2` (years and months),
+//! ISO 8601.
 //!
-//! The tokens are read from the last to the first, so that a unit is known when its number comes.
+//! The tokens are read from last to first, so that a number's unit is known before the number.
 
 use arrow::datatypes::IntervalMonthDayNano;
 
@@ -12,7 +13,7 @@ use crate::calendar::{US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
 use crate::error::{DATETIME_OVERFLOW, ValueError};
 use meridian_proto::time::US_PER_DAY;
 
-/// Days of a month, where a fraction of one is asked for.
+/// Length of a month for fractions of months.
 const DAYS_PER_MONTH: f64 = 30.0;
 
 /// Reads an interval literal.
@@ -41,7 +42,7 @@ impl Parts {
         Some(IntervalMonthDayNano::new(months, self.days, self.us.checked_mul(1000)?))
     }
 
-    /// Adds `whole` and a fraction of a unit.
+    /// Adds a number of units, given as a whole part and a fraction.
     pub(super) fn add(&mut self, whole: i64, fraction: f64, unit: Unit) -> Result<(), Fault> {
         self.try_add(whole, fraction, unit).ok_or(Fault::Overflow)
     }
@@ -108,13 +109,13 @@ impl Parts {
     }
 }
 
-/// Bits of the units that were given; none may come twice.
+/// The bit of a unit, for noting which units were given. None may occur twice.
 fn bit(unit: Unit) -> u32 {
     1 << unit as u32
 }
 
 const CLOCK_BITS: u32 = 1 << Unit::Hour as u32 | 1 << Unit::Minute as u32 | SECOND_BITS;
-/// Seconds with a fraction stand for milliseconds and microseconds too.
+/// Seconds with a fraction also count as milliseconds and microseconds.
 const SECOND_BITS: u32 = 1 << Unit::Second as u32 | 1 << Unit::Millisecond as u32 | 1 << Unit::Microsecond as u32;
 
 fn decode(tokens: &[Token]) -> Result<Parts, Fault> {
@@ -139,13 +140,13 @@ fn decode(tokens: &[Token]) -> Result<Parts, Fault> {
 
 struct Reader {
     parts: Parts,
-    /// The unit of the next number.
+    /// Unit of the next number.
     unit: Option<Unit>,
     is_ago: bool,
 }
 
 impl Reader {
-    /// Reads a token, returns the units that it gave.
+    /// Reads a token and returns the units that it contains.
     fn token(&mut self, token: &Token) -> Result<u32, Fault> {
         match token.kind {
             Kind::Time => self.clock(&token.text, 1),
@@ -167,7 +168,7 @@ impl Reader {
         let Clock { hour, minute, second, us } = Clock::parse(text)?;
         let us = sign * (hour * US_PER_HOUR + minute * US_PER_MINUTE + second * US_PER_SECOND + us);
         self.parts.us = self.parts.us.checked_add(us).ok_or(Fault::Overflow)?;
-        // A number without unit in front counts days.
+        // A number before a time, without a unit, counts days.
         self.unit = Some(Unit::Day);
         Ok(CLOCK_BITS)
     }
@@ -223,7 +224,7 @@ fn signed(digits: &str, is_negative: bool) -> Result<i64, Fault> {
     text.parse().map_err(|_| Fault::Overflow)
 }
 
-/// Months of the SQL standard's `years-months`.
+/// Total months of `years-months`, the form of the SQL standard.
 fn years_and_months(years: i64, months: &str, is_negative: bool) -> Result<i64, Fault> {
     let length = months.bytes().take_while(u8::is_ascii_digit).count();
     let value = if length == 0 { 0 } else { signed(&months[..length], false)? };

@@ -33,7 +33,7 @@ struct Reader<'a> {
 }
 
 impl Reader<'_> {
-    /// Takes a number: its whole part and its fraction, both signed.
+    /// Reads a number. Returns its whole part and its fraction, both with its sign.
     fn number(&mut self) -> Result<(i64, f64), Fault> {
         let bytes = self.rest.as_bytes();
         let starts = bytes.first().is_some_and(|b| b.is_ascii_digit() || matches!(b, b'-' | b'+' | b'.'));
@@ -48,7 +48,7 @@ impl Reader<'_> {
         }
         let value = self.rest[..end].parse::<f64>().map_err(|_| Fault::Syntax)?;
         self.rest = &self.rest[end..];
-        // Beyond, a double is no longer exact.
+        // A double is no longer exact beyond this value.
         if value.abs() > 1e15 {
             return Err(Fault::Overflow);
         }
@@ -61,7 +61,7 @@ impl Reader<'_> {
         Some(first)
     }
 
-    /// A field before the `T`; says whether the literal is at its end.
+    /// Reads a field before the `T`. Returns whether the literal ends after it.
     fn date_field(&mut self, has_field: bool) -> Result<bool, Fault> {
         let field = self.rest;
         let (whole, fraction) = self.number()?;
@@ -70,7 +70,7 @@ impl Reader<'_> {
             Some(b'M') => Unit::Month,
             Some(b'W') => Unit::Week,
             Some(b'D') => Unit::Day,
-            // Without designators: years, months and days, or all together in eight digits.
+            // The form without designators has years, months and days, either separated or as eight digits.
             mark @ (None | Some(b'T' | b'-')) if !has_field => {
                 return self.basic_date(field, mark, whole, fraction);
             }
@@ -109,7 +109,7 @@ impl Reader<'_> {
         }
     }
 
-    /// A field behind the `T`.
+    /// Reads a field after the `T`. Returns whether the literal ends after it.
     fn time_field(&mut self, has_field: bool) -> Result<bool, Fault> {
         let field = self.rest;
         let (whole, fraction) = self.number()?;

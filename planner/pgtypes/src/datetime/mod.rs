@@ -1,36 +1,37 @@
-//! Dates, times, timestamps and intervals as text and binary.
+//! Dates, times, timestamps and intervals in text and binary form.
 //!
-//! Reading follows "Date/Time Input Interpretation" of PostgreSQL's manual (appendix B): a literal is cut into tokens,
-//! each token is read by what was found before it, and at the end the parts must make a whole. Almost all input has the ISO
-//! form, which [`fast`] reads without any of that.
+//! Parsing follows "Date/Time Input Interpretation" in PostgreSQL's manual (appendix B). A literal is split into
+//! tokens. The meaning of each token depends on those before it, and at the end the parts must be complete. Nearly all
+//! input has the ISO form, which [`fast`] parses directly.
 
 mod fast;
 mod fields;
 mod interval;
 mod iso_interval;
 mod read;
+mod styled;
 mod tokens;
 mod words;
 mod write;
+mod written_parts;
 
 pub(crate) use fast::DayCache;
 pub use interval::parse_interval;
 pub(crate) use read::{parse_date, parse_time, parse_timestamp, parse_timestamptz};
-pub(crate) use write::{
-    RecentHour, interval_us, write_date, write_interval, write_time, write_timestamp, write_timestamptz,
-};
+pub(crate) use write::{RecentHour, interval_us, write_date, write_interval, write_timestamp, write_timestamptz};
+pub(crate) use written_parts::write_time;
 
 use crate::error::{DATETIME_OVERFLOW, INTERVAL_OVERFLOW, INVALID_DATETIME, ValueError, ZONE_DISPLACEMENT, lossy};
 
-/// Why a literal is refused; with the type and the literal it becomes a [`ValueError`].
+/// Why a literal is refused. With the type and the literal it becomes a [`ValueError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Fault {
     Syntax,
     Overflow,
-    /// Month or day out of range, perhaps since they come in another order.
+    /// Month or day out of range. They may be in another order than DateStyle says.
     MonthOrDay,
     Displacement,
-    /// A zone that does not exist, as written.
+    /// The name of a zone that does not exist.
     Zone(String),
 }
 

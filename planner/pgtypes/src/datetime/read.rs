@@ -1,4 +1,4 @@
-//! Literals of date, time, timestamp and timestamptz into numbers.
+//! Parses literals of date, time, timestamp and timestamptz.
 
 use super::fast::{self, DayCache};
 use super::fields::{self, Fields, Special};
@@ -11,7 +11,7 @@ use crate::error::{DATETIME_OVERFLOW, ValueError, lossy};
 use crate::format::Format;
 use meridian_proto::time::US_PER_DAY;
 
-/// Microseconds since 1970 UTC.
+/// Parses a timestamptz, in microseconds since 1970 in UTC.
 #[inline]
 pub(crate) fn parse_timestamptz(input: &[u8], format: &Format, cache: &mut DayCache) -> Result<i64, ValueError> {
     match fast::read(input, cache) {
@@ -23,7 +23,7 @@ pub(crate) fn parse_timestamptz(input: &[u8], format: &Format, cache: &mut DayCa
     }
 }
 
-/// Microseconds since 1970 local; a zone in the literal is left out.
+/// Parses a timestamp, in microseconds since 1970 in local time. A zone in the literal is ignored.
 #[inline]
 pub(crate) fn parse_timestamp(input: &[u8], format: &Format, cache: &mut DayCache) -> Result<i64, ValueError> {
     match fast::read(input, cache) {
@@ -75,7 +75,7 @@ fn in_range(us: Option<i64>, input: &[u8]) -> Result<i64, ValueError> {
         .ok_or_else(|| ValueError::new(DATETIME_OVERFLOW, format!("timestamp out of range: \"{}\"", lossy(input))))
 }
 
-/// Days since 1970; a time in the literal is left out.
+/// Parses a date, in days since 1970. A time in the literal is ignored.
 pub(crate) fn parse_date(input: &[u8], format: &Format, cache: &mut DayCache) -> Result<i32, ValueError> {
     if let Some(days) = fast::read_date(input, cache) {
         return Ok(days);
@@ -92,7 +92,7 @@ pub(crate) fn parse_date(input: &[u8], format: &Format, cache: &mut DayCache) ->
     days.ok_or_else(|| ValueError::new(DATETIME_OVERFLOW, format!("date out of range: \"{}\"", lossy(input))))
 }
 
-/// Microseconds since midnight, 24:00 included; a zone in the literal is left out.
+/// Parses a time, in microseconds since midnight, up to and including 24:00. A zone in the literal is ignored.
 pub(crate) fn parse_time(input: &[u8], format: &Format) -> Result<i64, ValueError> {
     if let Some(us) = fast::read_time(input) {
         return Ok(us);

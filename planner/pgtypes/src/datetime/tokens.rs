@@ -1,23 +1,23 @@
-//! A date, time or interval literal cut into tokens, in lower case.
+//! Splits a date, time or interval literal into tokens, in lower case.
 
 use super::Fault;
 use super::words;
 use crate::types::is_space;
 
-/// Tokens of a literal, as many as PostgreSQL takes.
+/// Most tokens in a literal, as in PostgreSQL.
 const TOKENS_MAX: usize = 25;
-/// Bytes of all tokens together.
+/// Most bytes in all tokens together.
 const BYTES_MAX: usize = 128;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
     /// Digits, perhaps with a point.
     Number,
-    /// Digits with a colon.
+    /// Digits with colons.
     Time,
-    /// Parts joined by `-`, `/` or `.`; also names of zones.
+    /// Parts that are joined by `-`, `/` or `.`. Names of zones are of this kind, too.
     Date,
-    /// A sign and digits: mostly a zone's offset.
+    /// A sign and digits, usually the offset of a zone.
     Signed,
     Word,
     /// A sign and letters.
@@ -110,7 +110,7 @@ impl Reader<'_> {
                     self.take_while(|b| b.is_ascii_digit() || b == mark);
                     return Kind::Date;
                 }
-                // `12.34` is a number until more is known.
+                // `12.34` counts as a number until further parts show that it is a date.
                 if mark == b'.' { Kind::Number } else { Kind::Date }
             }
             _ => Kind::Number,

@@ -1,8 +1,8 @@
-//! The words that date and interval literals are made of. Words are told apart by their first ten letters.
+//! The words of date and interval literals. Only their first ten letters count.
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Word {
-    /// `at`, `on`: filler.
+    /// `at` and `on`, which are ignored.
     Ignored,
     Now,
     Today,
@@ -19,9 +19,9 @@ pub(super) enum Word {
     Pm,
     Ad,
     Bc,
-    /// `dst` behind a zone: an hour further east.
+    /// `dst` after a zone, which moves it one hour further east.
     SummerTime,
-    /// Names what the next number is: `y2001m02d04`.
+    /// The meaning of the next number, as in `y2001m02d04`.
     Label(Label),
     /// `t` before a time.
     IsoTime,
@@ -37,11 +37,11 @@ pub(super) enum Label {
     Second,
     Julian,
     Time,
-    /// Words that need none: `dow`, `isoyear`.
+    /// Words that date literals cannot use: `dow`, `isoyear`.
     Unusable,
 }
 
-/// Letters that tell words apart.
+/// Number of letters that distinguish words.
 const LETTERS: usize = 10;
 
 fn shortened(word: &str) -> &str {

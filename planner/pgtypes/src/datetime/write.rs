@@ -1,4 +1,4 @@
-//! Dates, times, timestamps and intervals as ISO text.
+//! Writes dates, times, timestamps and intervals as text. For styles of DateStyle other than ISO it uses [`styled`].
 
 use std::cell::Cell;
 
@@ -6,17 +6,21 @@ use arrow::datatypes::IntervalMonthDayNano;
 use bytes::{BufMut, BytesMut};
 use meridian_proto::time::US_PER_DAY;
 
+use super::styled;
+use super::written_parts::{write_era, write_fraction, write_time, write_year};
 use crate::calendar::{
     self, DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, US_PER_HOUR, US_PER_MINUTE,
     US_PER_SECOND,
 };
+use crate::date_style::{DateForm, DateStyle};
 use crate::types::integer::{write as write_i64, write_two, write_u64};
 use crate::zone::TimeZone;
 
-pub(crate) fn write_date(days: i32, out: &mut impl BufMut) {
+pub(crate) fn write_date(days: i32, style: DateStyle, out: &mut impl BufMut) {
     match days {
         DATE_INFINITY => out.put_slice(b"infinity"),
         DATE_NEG_INFINITY => out.put_slice(b"-infinity"),
+        _ if style.form != DateForm::Iso => styled::write_date(i64::from(days), style, out),
         _ => {
             let is_bc = write_ymd(i64::from(days), out);
             write_era(is_bc, out);
@@ -24,54 +28,15 @@ pub(crate) fn write_date(days: i32, out: &mut impl BufMut) {
     }
 }
 
-/// Writes year, month and day, says whether the year is before Christ.
+/// Writes year, month and day. Returns whether the year is before Christ.
 fn write_ymd(days: i64, out: &mut impl BufMut) -> bool {
     let (year, month, day) = calendar::date_of(days);
-    let shown = if year > 0 { year } else { 1 - year }.unsigned_abs();
-    if shown < 10_000 {
-        write_two((shown / 100) as u32, out);
-        write_two((shown % 100) as u32, out);
-    } else {
-        write_u64(shown, out);
-    }
+    let is_bc = write_year(year, out);
     out.put_u8(b'-');
     write_two(month, out);
     out.put_u8(b'-');
     write_two(day, out);
-    year <= 0
-}
-
-fn write_era(is_bc: bool, out: &mut impl BufMut) {
-    if is_bc {
-        out.put_slice(b" BC");
-    }
-}
-
-/// Writes the time of day of up to 24:00.
-pub(crate) fn write_time(us: i64, out: &mut impl BufMut) {
-    let seconds = us / US_PER_SECOND;
-    write_two((seconds / 3600) as u32, out);
-    out.put_u8(b':');
-    write_two((seconds / 60 % 60) as u32, out);
-    out.put_u8(b':');
-    write_two((seconds % 60) as u32, out);
-    write_fraction(us % US_PER_SECOND, out);
-}
-
-fn write_fraction(us: i64, out: &mut impl BufMut) {
-    if us == 0 {
-        return;
-    }
-    let mut digits = [b'.'; 7];
-    let (mut rest, mut end) = (us, 7);
-    for place in (1..7).rev() {
-        digits[place] = b'0' + (rest % 10) as u8;
-        rest /= 10;
-    }
-    while digits[end - 1] == b'0' {
-        end -= 1;
-    }
-    out.put_slice(&digits[..end]);
+    is_bc
 }
 
 fn write_infinity(us: i64, out: &mut impl BufMut) -> bool {
@@ -83,14 +48,17 @@ fn write_infinity(us: i64, out: &mut impl BufMut) -> bool {
     true
 }
 
-/// Year to hour, `2013-07-04 16:`, of the time that was written last: times of a result mostly follow one another.
+/// Cache for the last time that was written: its text from the year to the hour, `2013-07-04 16:`. Successive times of
+/// a result are mostly close to each other.
 #[derive(Default)]
 pub(crate) struct RecentHour {
+    style: DateStyle,
     start: Cell<Option<(i64, [u8; HOUR_BYTES])>>,
     field: Cell<Option<HourField>>,
 }
 
-/// A field of a DataRow, of which all times of one hour without a fraction differ in minutes and seconds only.
+/// An encoded field of a DataRow. Other times of the same hour without a fraction differ from it only in minutes and
+/// seconds.
 #[derive(Clone, Copy)]
 struct HourField {
     start_us: i64,
@@ -98,19 +66,30 @@ struct HourField {
     length: usize,
 }
 
-/// Length, `2013-07-04 16:mm:ss` and up to nine bytes of an offset.
+/// Longest such field: the length, `2013-07-04 16:mm:ss`, and an offset of up to nine bytes.
 const HOUR_FIELD_BYTES: usize = 32;
-/// Where minutes and seconds are in it.
+/// Positions of the minutes and seconds in the field.
 const MINUTE_PLACE: usize = 18;
 const SECOND_PLACE: usize = 21;
 
-/// With four digits of a year.
+/// Length of the text up to the hour, for a year of four digits.
 const HOUR_BYTES: usize = 14;
-/// With a year of any length.
+/// Longest text of a timestamp, for a year of any length.
 const TIMESTAMP_BYTES_MAX: usize = 40;
 
 impl RecentHour {
-    /// Writes date and time of day, says whether the year is before Christ.
+    /// A cache for times of this style. Only ISO times are cached.
+    pub(crate) fn new(style: DateStyle) -> Self {
+        Self { style, ..Self::default() }
+    }
+
+    /// The style, if it is not ISO.
+    #[inline]
+    fn other_style(&self) -> Option<DateStyle> {
+        (self.style.form != DateForm::Iso).then_some(self.style)
+    }
+
+    /// Writes date and time. Returns whether the year is before Christ.
     #[inline]
     fn write(&self, days: i64, us_of_day: i64, out: &mut impl BufMut) -> bool {
         let hour = days * 24 + us_of_day / US_PER_HOUR;
@@ -124,7 +103,7 @@ impl RecentHour {
         }
     }
 
-    /// Writes a time of the hour whose field is known, and returns the field's bytes.
+    /// Writes the field of a time in the cached hour, and returns its length. `None` for any other time.
     #[inline]
     pub fn write_field(&self, us: i64, field: &mut [u8]) -> Option<usize> {
         let known = self.field.get()?;
@@ -142,7 +121,8 @@ impl RecentHour {
         Some(known.length)
     }
 
-    /// Keeps the field of a time, when all of its hour are alike. `offset_s_at`: seconds east of UTC, by seconds of UTC.
+    /// Caches the field of a time if all times of its hour have the same form. `offset_s_at` maps seconds in UTC to
+    /// seconds east of UTC.
     pub fn keep_field(&self, us: i64, field: &[u8], offset_s_at: impl Fn(i64) -> i32) {
         let east_s = offset_s_at(us.div_euclid(US_PER_SECOND));
         let within = (us.rem_euclid(US_PER_DAY) + i64::from(east_s) * US_PER_SECOND).rem_euclid(US_PER_HOUR);
@@ -153,7 +133,8 @@ impl RecentHour {
         };
         let is_one_offset = [start_us, end_us - 1].iter().all(|at| offset_s_at(at.div_euclid(US_PER_SECOND)) == east_s);
         let has_shape = |place: usize, byte: u8| field.get(place) == Some(&byte);
-        let is_plain = has_shape(8, b'-')
+        let is_plain = self.other_style().is_none()
+            && has_shape(8, b'-')
             && has_shape(14, b' ')
             && has_shape(MINUTE_PLACE - 1, b':')
             && has_shape(SECOND_PLACE - 1, b':');
@@ -198,6 +179,9 @@ pub(crate) fn write_timestamp(us: i64, recent: &RecentHour, out: &mut impl BufMu
     if write_infinity(us, out) {
         return;
     }
+    if let Some(style) = recent.other_style() {
+        return styled::write_timestamp(us.into(), None, style, out);
+    }
     let is_bc = recent.write(us.div_euclid(US_PER_DAY), us.rem_euclid(US_PER_DAY), out);
     write_era(is_bc, out);
 }
@@ -207,8 +191,13 @@ pub(crate) fn write_timestamptz(us: i64, zone: &TimeZone, recent: &RecentHour, o
         return;
     }
     let east_s = zone.offset_s_at(us.div_euclid(US_PER_SECOND));
+    if let Some(style) = recent.other_style() {
+        let local_us = i128::from(us) + i128::from(east_s) * i128::from(US_PER_SECOND);
+        let abbreviation = zone.abbreviation_at(us.div_euclid(US_PER_SECOND));
+        return styled::write_timestamp(local_us, Some(&abbreviation), style, out);
+    }
     let (days, us_of_day) = (us.div_euclid(US_PER_DAY), us.rem_euclid(US_PER_DAY));
-    // In two parts, since the sum can leave an `i64` at its ends.
+    // Days and time are added separately, since their sum in microseconds could overflow at the ends of the range.
     let local_us = us_of_day + i64::from(east_s) * US_PER_SECOND;
     let is_bc = recent.write(days + local_us.div_euclid(US_PER_DAY), local_us.rem_euclid(US_PER_DAY), out);
     write_offset(east_s, out);
@@ -230,12 +219,12 @@ fn write_offset(east_s: i32, out: &mut impl BufMut) {
     }
 }
 
-/// Microseconds of an interval's time part; nanoseconds are cut.
+/// Microseconds of an interval's time. Remaining nanoseconds are cut off.
 pub(crate) fn interval_us(interval: IntervalMonthDayNano) -> i64 {
     interval.nanoseconds / 1000
 }
 
-/// Writes `1 year 2 mons 3 days 04:05:06.789`; behind a negative part, a positive one carries a `+`.
+/// Writes `1 year 2 mons 3 days 04:05:06.789`. A positive part after a negative one gets a `+`.
 pub(crate) fn write_interval(interval: IntervalMonthDayNano, out: &mut BytesMut) {
     let start = out.len();
     let mut is_after_negative = false;
@@ -300,7 +289,7 @@ mod tests {
             let mut us = 0i64;
             for _ in 0..20_000 {
                 us = match random.random_range(0..50) {
-                    // Any time that there is, years before Christ and beyond 9999 among them.
+                    // Any possible time, including years before Christ and after 9999.
                     0 => random.random_range(-210_866_803_200_000_000..9_223_371_331_199_999_999),
                     1..5 => us.saturating_add(random.random_range(-US_PER_DAY..US_PER_DAY)),
                     step => {

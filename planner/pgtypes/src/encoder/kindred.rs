@@ -1,5 +1,5 @@
-//! Arrays that stand in for a SQL type's own: plans yield other widths, units, scales, views and dictionaries. Each is
-//! brought to the form that [`Encoder`](crate::encoder::Encoder) writes from, once per batch.
+//! Converts arrays that are not of a SQL type's own Arrow type. Plans return other widths, units and scales, views and
+//! dictionaries. Each array is converted once per batch to the form that [`Encoder`](crate::encoder::Encoder) writes.
 
 use std::sync::Arc;
 
@@ -14,9 +14,11 @@ use arrow::datatypes::{
     Int32Type, Int64Type, IntervalDayTimeType, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
     IntervalYearMonthType, Time32MillisecondType, Time32SecondType, Time64MicrosecondType, Time64NanosecondType,
     TimeUnit, TimestampMicrosecondType, TimestampMillisecondType, TimestampNanosecondType, TimestampSecondType,
+    UInt32Type,
 };
 use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::types::NUMERIC_UNLIMITED;
 
 use super::{Column, Encoder};
 use crate::calendar::{TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY, US_PER_SECOND};
@@ -24,12 +26,15 @@ use crate::datetime::RecentHour;
 use crate::format::Format;
 use crate::types::numeric;
 
-/// Scale of a float shown as numeric.
+/// `pg_type.oid` of the type `oid`.
+const OID_OID: u32 = 26;
+/// Scale for a float that is shown as numeric.
 const FLOAT_SCALE: i8 = 16;
 
 pub(crate) fn column_of(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Column {
     let array = match array.data_type() {
         DataType::Null => return Column::Null,
+        DataType::UInt32 => return Column::Oid(array.as_primitive::<UInt32Type>().clone()),
         DataType::Dictionary(_, value) => &cast_or(array, value),
         DataType::RunEndEncoded(_, value) => &cast_or(array, value.data_type()),
         _ => array,
@@ -44,7 +49,7 @@ fn cast_or(array: &ArrayRef, target: &DataType) -> ArrayRef {
     cast(array, target).unwrap_or_else(|_| Arc::clone(array))
 }
 
-/// The type's own array, or one of the same values in another layout.
+/// Accepts the SQL type's own Arrow type, or another layout of the same values.
 fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column> {
     Some(match sql_type {
         SqlType::Bool => Column::Bool(array.as_boolean_opt()?.clone()),
@@ -53,7 +58,10 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column
         SqlType::Int8 => Column::Int8(array.as_primitive_opt::<Int64Type>()?.clone()),
         SqlType::Float4 => Column::Float4(array.as_primitive_opt::<Float32Type>()?.clone()),
         SqlType::Float8 => Column::Float8(array.as_primitive_opt::<Float64Type>()?.clone()),
-        SqlType::Numeric(limits) => decimal(array.as_primitive_opt::<Decimal128Type>()?, *limits),
+        SqlType::Numeric(limits) => match array.as_binary_opt::<i64>() {
+            Some(values) => Column::Unlimited(values.clone()),
+            None => decimal(array.as_primitive_opt::<Decimal128Type>()?, *limits),
+        },
         SqlType::Char(length) => match array.data_type() {
             DataType::Utf8 => Column::Char(array.as_string::<i32>().clone(), *length as usize),
             _ => return None,
@@ -66,10 +74,10 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column
         },
         SqlType::Jsonb => Column::Jsonb(array.as_string_opt::<i32>()?.clone()),
         SqlType::Timestamptz => {
-            Column::Timestamptz(timestamps(array)?, format.time_zone.clone(), RecentHour::default())
+            Column::Timestamptz(timestamps(array)?, format.time_zone.clone(), RecentHour::new(format.date_style))
         }
-        SqlType::Timestamp => Column::Timestamp(timestamps(array)?, RecentHour::default()),
-        SqlType::Date => Column::Date(dates(array)?),
+        SqlType::Timestamp => Column::Timestamp(timestamps(array)?, RecentHour::new(format.date_style)),
+        SqlType::Date => Column::Date(dates(array)?, format.date_style),
         SqlType::Time => Column::Time(times(array)?),
         SqlType::Interval => Column::Interval(intervals(array)?),
         SqlType::Uuid => match array.data_type() {
@@ -82,19 +90,19 @@ fn exact(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column
             Column::Array {
                 offsets: list.offsets().clone(),
                 elements: Box::new(Encoder::new(element, list.values(), format)),
-                element_oid: element.oid(),
+                element_oid: if *list.values().data_type() == DataType::UInt32 { OID_OID } else { element.oid() },
             }
         }
     })
 }
 
-/// Arrays of another type whose values a plain cast would lose or misread.
+/// Converts arrays of other types for which a plain cast would lose or misread values.
 fn kindred(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Column> {
     let data_type = array.data_type();
     Some(match sql_type {
         SqlType::Int2 | SqlType::Int4 | SqlType::Int8 if data_type.is_integer() => integers(sql_type, array)?,
         SqlType::Numeric(limits) => numerics(array, *limits)?,
-        // Whatever a query calls text is shown as its own type is.
+        // A value that a query declares as text is written in the form of its own type.
         SqlType::Char(_) if matches!(data_type, DataType::LargeUtf8 | DataType::Utf8View) => {
             exact(sql_type, &cast_or(array, &DataType::Utf8), format)?
         }
@@ -111,7 +119,7 @@ fn kindred(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Option<Colu
     })
 }
 
-/// Integers of another width: of the type's own if all fit, else as wide as they are.
+/// Converts integers of another width. They get the type's own width if all values fit, otherwise a wider one.
 fn integers(sql_type: &SqlType, array: &ArrayRef) -> Option<Column> {
     let narrow = cast(array, &sql_type.arrow()).ok()?;
     if narrow.null_count() == array.logical_null_count() {
@@ -123,7 +131,7 @@ fn integers(sql_type: &SqlType, array: &ArrayRef) -> Option<Column> {
     }
 }
 
-fn numerics(array: &ArrayRef, limits: numeric::Limits) -> Option<Column> {
+fn numerics(array: &ArrayRef, limits: Option<numeric::Limits>) -> Option<Column> {
     let target = match array.data_type() {
         DataType::Decimal256(..) => return Some(wide_decimal(array)),
         DataType::Decimal32(_, scale) | DataType::Decimal64(_, scale) => DataType::Decimal128(38, *scale),
@@ -131,18 +139,21 @@ fn numerics(array: &ArrayRef, limits: numeric::Limits) -> Option<Column> {
         data_type if data_type.is_floating() => DataType::Decimal128(38, FLOAT_SCALE),
         _ => return None,
     };
+    // Trailing zeros of a float's digits have no meaning, so they are not shown.
+    let limits = if array.data_type().is_floating() { limits.or(Some(NUMERIC_UNLIMITED)) } else { limits };
     let cast = cast(array, &target).ok()?;
     Some(decimal(cast.as_primitive::<Decimal128Type>(), limits))
 }
 
-/// Decimals with the digits behind the point that the type says.
-fn decimal(values: &Decimal128Array, limits: numeric::Limits) -> Column {
+/// Decimals with the scale that the type declares.
+fn decimal(values: &Decimal128Array, limits: Option<numeric::Limits>) -> Column {
     let scale = values.scale();
     let Some((_, wanted)) = limits.filter(|(_, wanted)| *wanted != scale) else {
-        return Column::Numeric { values: values.clone(), scale, is_trimmed: limits.is_none() };
+        let is_older = limits == Some(NUMERIC_UNLIMITED);
+        return Column::Numeric { values: values.clone(), scale, is_trimmed: is_older };
     };
-    // A value that cannot be rescaled keeps all of them as they are.
-    match values.try_unary::<_, Decimal128Type, _>(|value| numeric::rescale(value, scale, Some((38, wanted)))) {
+    // If any value cannot be rescaled, all of them keep their scale.
+    match values.try_unary::<_, Decimal128Type, _>(|value| numeric::rescale(value, scale, (38, wanted))) {
         Ok(rescaled) => Column::Numeric { values: rescaled, scale: wanted, is_trimmed: false },
         Err(_) => Column::Numeric { values: values.clone(), scale, is_trimmed: false },
     }
@@ -222,7 +233,7 @@ fn intervals(array: &ArrayRef) -> Option<IntervalMonthDayNanoArray> {
     })
 }
 
-/// A duration as the difference of two timestamps is shown: days, then the time of a day.
+/// A duration in the form of the difference between two timestamps: days, and the time within a day.
 fn elapsed(value: i64, units_per_second: i64) -> IntervalMonthDayNano {
     let units_per_day = 86_400 * units_per_second;
     let days = value / units_per_day;
@@ -231,7 +242,7 @@ fn elapsed(value: i64, units_per_second: i64) -> IntervalMonthDayNano {
     IntervalMonthDayNano::new(0, capped, rest)
 }
 
-/// Any array as text: of the SQL type that is natural for it, else as Arrow prints it.
+/// Converts any array to text, in the form of the SQL type that matches it. If there is none, Arrow's own form is used.
 fn rendered(array: &ArrayRef, format: &Format) -> Column {
     let natural = SqlType::of_arrow(array.data_type()).filter(|natural| *natural != SqlType::Text);
     let encoder = natural.and_then(|natural| Some((exact(&natural, array, format)?, natural)));

@@ -1,12 +1,12 @@
-//! Values of one Arrow array into text or binary form.
+//! Writes the values of an Arrow array in text or binary form.
 
 mod kindred;
 mod short;
 
 use arrow::array::{
     Array, ArrayRef, BinaryArray, BooleanArray, Date32Array, Decimal128Array, FixedSizeBinaryArray, Float32Array,
-    Float64Array, Int16Array, Int32Array, Int64Array, IntervalMonthDayNanoArray, LargeStringArray, StringArray,
-    StringViewArray, Time64MicrosecondArray, TimestampMicrosecondArray,
+    Float64Array, Int16Array, Int32Array, Int64Array, IntervalMonthDayNanoArray, LargeBinaryArray, LargeStringArray,
+    StringArray, StringViewArray, Time64MicrosecondArray, TimestampMicrosecondArray, UInt32Array,
 };
 use arrow::buffer::{NullBuffer, OffsetBuffer};
 use bytes::{BufMut, BytesMut};
@@ -14,6 +14,7 @@ use meridian_proto::SqlType;
 use meridian_proto::time::{POSTGRES_EPOCH_DAYS, POSTGRES_EPOCH_US};
 
 use crate::calendar::{DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY};
+use crate::date_style::DateStyle;
 use crate::datetime::{self, RecentHour};
 use crate::format::{ByteaOutput, Format};
 use crate::types::{array, bytea, float, integer, numeric, string, uuid};
@@ -21,40 +22,44 @@ use crate::zone::TimeZone;
 
 pub(crate) use short::SHORT_BYTES;
 
-/// Writes the values of one array. The array is taken apart once, here, and not per value.
+/// Writes the values of one array. The array's type is examined once here, not for each value.
 pub struct Encoder {
     column: Column,
     nulls: Option<NullBuffer>,
     extra_float_digits: i32,
 }
 
-/// An array in the form that its SQL type is written from.
+/// An array in the form from which its SQL type is written.
 pub(crate) enum Column {
-    /// Nothing but NULL.
+    /// All values are NULL.
     Null,
     Bool(BooleanArray),
     Int2(Int16Array),
     Int4(Int32Array),
     Int8(Int64Array),
+    /// OIDs. No SQL type uses unsigned integers of this width, so they can be nothing else.
+    Oid(UInt32Array),
     Float4(Float32Array),
     Float8(Float64Array),
     Numeric {
         values: Decimal128Array,
         scale: i8,
-        /// Without limits of its own: zeros at the end are not shown.
+        /// Set for older columns without limits, whose trailing zeros are not shown.
         is_trimmed: bool,
     },
-    /// Numbers of more digits than fit, as text.
+    /// Numerics without limits.
+    Unlimited(LargeBinaryArray),
+    /// Numbers that are too long for a decimal of 128 bits, as text.
     WideNumeric(StringArray),
     Text(StringArray),
     LargeText(LargeStringArray),
     TextView(StringViewArray),
-    /// char(n), which is held without the spaces at its end.
+    /// A char(n), which is stored without trailing spaces.
     Char(StringArray, usize),
     Jsonb(StringArray),
     Timestamptz(TimestampMicrosecondArray, TimeZone, RecentHour),
     Timestamp(TimestampMicrosecondArray, RecentHour),
-    Date(Date32Array),
+    Date(Date32Array, DateStyle),
     Time(Time64MicrosecondArray),
     Interval(IntervalMonthDayNanoArray),
     Uuid(FixedSizeBinaryArray),
@@ -67,8 +72,8 @@ pub(crate) enum Column {
 }
 
 impl Encoder {
-    /// An encoder of `array` as `sql_type`. Arrays that DataFusion yields in place of the type's own are taken too: other
-    /// widths, units and scales, views and dictionaries.
+    /// An encoder for the values of `array` as `sql_type`. It also accepts arrays that DataFusion returns instead of
+    /// the type's own: other widths, units and scales, views and dictionaries.
     #[must_use]
     pub fn new(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Self {
         Self {
@@ -78,14 +83,14 @@ impl Encoder {
         }
     }
 
-    /// Whether the value is NULL, also where the array only says so through a dictionary or its type.
+    /// Whether the value is NULL. This includes NULLs in the values of a dictionary, and arrays of type Null.
     #[must_use]
     #[inline]
     pub fn is_null(&self, row: usize) -> bool {
         self.nulls.as_ref().is_some_and(|nulls| nulls.is_null(row)) || matches!(self.column, Column::Null)
     }
 
-    /// Appends the text form; nothing for NULL.
+    /// Appends the text form. Appends nothing for NULL.
     pub fn text(&self, row: usize, out: &mut BytesMut) {
         if self.is_null(row) {
             return;
@@ -96,11 +101,13 @@ impl Encoder {
             Column::Int2(values) => integer::write(values.value(row).into(), out),
             Column::Int4(values) => integer::write(values.value(row).into(), out),
             Column::Int8(values) => integer::write(values.value(row), out),
+            Column::Oid(values) => integer::write(values.value(row).into(), out),
             Column::Float4(values) => float::write_f32(values.value(row), self.extra_float_digits, out),
             Column::Float8(values) => float::write_f64(values.value(row), self.extra_float_digits, out),
             Column::Numeric { values, scale, is_trimmed } => {
                 numeric::write(values.value(row), *scale, *is_trimmed, out);
             }
+            Column::Unlimited(values) => numeric::write_unlimited(values.value(row), out),
             Column::Text(values) | Column::WideNumeric(values) | Column::Jsonb(values) => {
                 out.put_slice(values.value(row).as_bytes());
             }
@@ -111,7 +118,7 @@ impl Encoder {
                 datetime::write_timestamptz(values.value(row), zone, recent, out);
             }
             Column::Timestamp(values, recent) => datetime::write_timestamp(values.value(row), recent, out),
-            Column::Date(values) => datetime::write_date(values.value(row), out),
+            Column::Date(values, style) => datetime::write_date(values.value(row), *style, out),
             Column::Time(values) => datetime::write_time(values.value(row), out),
             Column::Interval(values) => datetime::write_interval(values.value(row), out),
             Column::Uuid(values) => uuid::write(values.value(row), out),
@@ -120,7 +127,7 @@ impl Encoder {
         }
     }
 
-    /// Appends the binary form; nothing for NULL.
+    /// Appends the binary form. Appends nothing for NULL.
     pub fn binary(&self, row: usize, out: &mut BytesMut) {
         if self.is_null(row) {
             return;
@@ -131,11 +138,13 @@ impl Encoder {
             Column::Int2(values) => out.put_i16(values.value(row)),
             Column::Int4(values) => out.put_i32(values.value(row)),
             Column::Int8(values) => out.put_i64(values.value(row)),
+            Column::Oid(values) => out.put_u32(values.value(row)),
             Column::Float4(values) => out.put_f32(values.value(row)),
             Column::Float8(values) => out.put_f64(values.value(row)),
             Column::Numeric { values, scale, is_trimmed } => {
                 numeric::write_binary(values.value(row), *scale, *is_trimmed, out);
             }
+            Column::Unlimited(values) => numeric::write_unlimited_binary(values.value(row), out),
             Column::WideNumeric(values) => numeric::write_binary_text(values.value(row).as_bytes(), out),
             Column::Jsonb(values) => {
                 out.put_u8(1);
@@ -147,7 +156,7 @@ impl Encoder {
                     us => us.saturating_sub(POSTGRES_EPOCH_US),
                 });
             }
-            Column::Date(values) => out.put_i32(match values.value(row) {
+            Column::Date(values, _) => out.put_i32(match values.value(row) {
                 infinity @ (DATE_INFINITY | DATE_NEG_INFINITY) => infinity,
                 days => days.saturating_sub(POSTGRES_EPOCH_DAYS),
             }),
@@ -167,7 +176,7 @@ impl Encoder {
         }
     }
 
-    /// Appends the text form as a field of a DataRow: its length in bytes, -1 for NULL, then the bytes.
+    /// Appends the text form as a field of a DataRow: its length in bytes (-1 for NULL) and the bytes.
     pub fn text_field(&self, row: usize, out: &mut BytesMut) {
         self.field(row, out, Self::text);
     }

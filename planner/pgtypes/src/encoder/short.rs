@@ -1,5 +1,5 @@
-//! Fields that need no more than a few dozen bytes, written at once into a window whose size is known: no look at the room
-//! in a growing buffer for each of their parts. Nearly all fields of most results are of this kind.
+//! Writes short fields directly into a window of fixed size. This avoids checking the capacity of a growing buffer for
+//! each part of a field. Nearly all fields of most results are short.
 
 use bytes::BufMut;
 
@@ -7,19 +7,19 @@ use super::{Column, Encoder};
 use crate::datetime::{self, RecentHour};
 use crate::types::{float, integer};
 
-/// Bytes that a short field has room for, its length included. The longest is a timestamp before Christ with microseconds
-/// and an offset of seconds: 4 + 45.
+/// Size of the window for a short field, including its length. The longest is a timestamp before Christ with
+/// microseconds and an offset with seconds: 4 + 45.
 pub const SHORT_BYTES: usize = 80;
 
-/// The length of NULL.
+/// The encoded length of NULL.
 const NULL: [u8; 4] = (-1_i32).to_be_bytes();
-/// Numbers below have their fields ready.
+/// Integers from 0 up to this limit have precomputed fields.
 const READY: usize = 1000;
-/// Length and digits.
+/// The precomputed fields: length and digits.
 static FIELDS: [[u8; 8]; READY] = fields();
-/// Texts that are compared at once.
+/// Number of texts that are compared at once.
 const SAME_AT_ONCE: usize = 32;
-/// Texts up to this long are copied as so many bytes.
+/// Texts up to this length are copied as a chunk of this fixed size.
 const TEXT_CHUNK: usize = 16;
 
 const fn fields() -> [[u8; 8]; READY] {
@@ -48,7 +48,7 @@ impl Encoder {
         matches!(self.column, Column::Text(_)) && self.nulls.as_ref().is_none_or(|nulls| nulls.null_count() == 0)
     }
 
-    /// For how many rows from this one on the text is the same, of at most so many.
+    /// Number of rows from `row` on with the same text, at most `rows_max`.
     pub(crate) fn same_texts(&self, row: usize, rows_max: usize) -> usize {
         let Column::Text(values) = &self.column else { return 1 };
         let (offsets, bytes) = (&values.value_offsets()[row..], values.value_data());
@@ -57,7 +57,7 @@ impl Encoder {
         let as_long = offsets.windows(2).take(rows_max).take_while(is_as_long).count();
         let (start, length) = (offsets[0] as usize, length as usize);
         let is_same = |from: usize, to: usize| {
-            // Each like the one before it.
+            // Compares each text with the one before it.
             let texts = &bytes[start + (from - 1) * length..start + to * length];
             texts[length..] == texts[..texts.len() - length]
         };
@@ -72,8 +72,8 @@ impl Encoder {
         same
     }
 
-    /// Writes the text form as a field of a DataRow and returns its bytes; `None`, with anything written, for one that is
-    /// not short or of a type whose values seldom are.
+    /// Writes the text form as a field of a DataRow, and returns its length. `None` if the field is not short, or its
+    /// type rarely has short ones. The window's content is then undefined.
     #[inline]
     pub(crate) fn short_text_field(&self, row: usize, field: &mut [u8; SHORT_BYTES]) -> Option<usize> {
         if self.is_null(row) {
@@ -90,7 +90,7 @@ impl Encoder {
                 text(values.value_data(), from, to, field)?
             }
             Column::Bool(values) => sized(field, |out| out.put_u8(if values.value(row) { b't' } else { b'f' })),
-            Column::Date(values) => sized(field, |out| datetime::write_date(values.value(row), out)),
+            Column::Date(values, style) => sized(field, |out| datetime::write_date(values.value(row), *style, out)),
             Column::Timestamptz(values, zone, recent) => {
                 let us = values.value(row);
                 time(
@@ -130,12 +130,12 @@ fn double(value: f64, field: &mut [u8; SHORT_BYTES]) -> Option<usize> {
     Some(sized(field, |out| float::write_decimal(decimal, out)))
 }
 
-/// The bytes of `data` from `from` to `to`.
+/// Writes the text in `data[from..to]`.
 #[inline]
 fn text(data: &[u8], from: usize, to: usize, field: &mut [u8; SHORT_BYTES]) -> Option<usize> {
     let length = to - from;
     match data.get(from..from + TEXT_CHUNK) {
-        // What lies behind the text is overwritten by the next field.
+        // The chunk may include bytes after the text. The next field overwrites them.
         Some(chunk) if length <= TEXT_CHUNK => field[4..4 + TEXT_CHUNK].copy_from_slice(chunk),
         _ => field.get_mut(4..4 + length)?.copy_from_slice(&data[from..to]),
     }
@@ -143,7 +143,7 @@ fn text(data: &[u8], from: usize, to: usize, field: &mut [u8; SHORT_BYTES]) -> O
     Some(4 + length)
 }
 
-/// By the field of another time of its hour, or written anew.
+/// Writes a time. Uses the cached field of another time in the same hour, if there is one.
 #[inline]
 fn time(
     us: i64,
@@ -159,7 +159,7 @@ fn time(
     })
 }
 
-/// What is written, behind its length.
+/// Writes a field: its length, then the output of `write`.
 #[inline]
 fn sized(field: &mut [u8; SHORT_BYTES], write: impl FnOnce(&mut &mut [u8])) -> usize {
     let mut rest = &mut field[4..];
@@ -185,7 +185,7 @@ mod tests {
     #[test]
     fn times_of_one_hour_are_fields_as_each_by_itself() {
         let mut random = rand::rngs::StdRng::seed_from_u64(1);
-        // Lord Howe moves by half an hour; Monrovia was 44:30 minutes west.
+        // Lord Howe changes its clocks by half an hour. Monrovia was 44:30 minutes behind UTC.
         for name in ["UTC", "America/St_Johns", "Australia/Lord_Howe", "Africa/Monrovia", "Europe/Amsterdam"] {
             let format = Format { time_zone: TimeZone::parse(name).unwrap(), ..Format::default() };
             let mut us = 0i64;

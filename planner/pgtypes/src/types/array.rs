@@ -5,7 +5,7 @@ use bytes::{BufMut, BytesMut};
 use crate::error::{INVALID_BINARY, INVALID_TEXT, NOT_SUPPORTED, PROTOCOL_VIOLATION, TOO_LARGE, ValueError, lossy};
 use crate::types::is_space;
 
-/// An element of an array literal: its text without quotes and escapes, `None` for NULL.
+/// An element of an array literal, without quotes and escapes; `None` for NULL.
 pub(crate) type Element = Option<Vec<u8>>;
 
 /// Splits an array literal into its elements.
@@ -54,7 +54,7 @@ impl Reader<'_> {
         ValueError::new(INVALID_TEXT, format!("malformed array literal: \"{}\"", lossy(self.input))).with_detail(detail)
     }
 
-    /// `[2:4]=` in front: where the array starts, and its length.
+    /// Reads a dimension such as `[2:4]=` before the elements. Returns the first index and the length.
     fn dimension(&mut self) -> Result<Option<(i64, i64)>, ValueError> {
         if self.peek() != Some(b'[') {
             return Ok(None);
@@ -143,7 +143,7 @@ impl Reader<'_> {
         }
     }
 
-    /// Up to a comma or brace; spaces at the end are not part of it unless escaped.
+    /// Reads an element without quotes, up to a comma or brace. Spaces at its end are dropped unless escaped.
     fn unquoted(&mut self) -> Result<Element, ValueError> {
         let (mut value, mut kept, mut has_escape) = (Vec::new(), 0, false);
         loop {
@@ -174,7 +174,8 @@ impl Reader<'_> {
     }
 }
 
-/// Where an array starts is not kept: better refused than moved.
+/// The error for an array that does not begin at 1. Its first index could not be stored, so accepting it would renumber
+/// the elements.
 fn other_start() -> ValueError {
     ValueError::new(NOT_SUPPORTED, "arrays that do not start at index 1 are not supported")
 }
@@ -183,7 +184,7 @@ fn several_dimensions() -> ValueError {
     ValueError::new(NOT_SUPPORTED, "arrays of more than one dimension are not supported")
 }
 
-/// Appends an element's text, in quotes where it would be read as something else.
+/// Appends an element's text, with quotes if it could be misread otherwise.
 pub(crate) fn write_element(text: &[u8], out: &mut BytesMut) {
     let is_special = |b: &u8| matches!(b, b'"' | b'\\' | b'{' | b'}' | b',') || is_space(*b);
     if !text.is_empty() && !text.eq_ignore_ascii_case(b"null") && !text.iter().any(is_special) {
@@ -199,10 +200,10 @@ pub(crate) fn write_element(text: &[u8], out: &mut BytesMut) {
     out.put_u8(b'"');
 }
 
-/// Splits an array's binary form into the binary forms of its elements.
+/// Splits the binary form of an array into those of its elements.
 ///
-/// Layout, all big-endian `i32`: dimensions, flags, element type's OID; per dimension length and first index; per element
-/// its length in bytes (-1: NULL) and the bytes.
+/// Layout, all big-endian `i32`: number of dimensions, flags, OID of the element type; for each dimension its length
+/// and first index; for each element its length in bytes (-1 for NULL) and the bytes.
 pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<&[u8]>>, ValueError> {
     let mut rest = bytes;
     let dimensions = take_i32(&mut rest)?;
@@ -236,7 +237,7 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
     if take_i32(&mut rest)? != 1 {
         return Err(other_start());
     }
-    // Every element takes 4 bytes at least: a length beyond that would only make us reserve memory.
+    // Every element takes at least 4 bytes. A greater length is an error, and must not make us reserve memory.
     let length = usize::try_from(length).ok().filter(|length| *length <= rest.len() / 4);
     let length = length.ok_or_else(insufficient)?;
     let mut elements = Vec::with_capacity(length);
@@ -255,7 +256,7 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
     if rest.is_empty() { Ok(elements) } else { Err(ValueError::new(INVALID_BINARY, "incorrect binary data format")) }
 }
 
-/// A type's name in messages, without its modifier; `???` as PostgreSQL has it for an OID that is no type's.
+/// Name of a type in messages, without its modifier. Unknown OIDs give `???`, as in PostgreSQL.
 fn type_name(oid: u32) -> &'static str {
     match oid {
         16 => "boolean",
@@ -283,7 +284,7 @@ fn type_name(oid: u32) -> &'static str {
     }
 }
 
-/// Dimensions that PostgreSQL's arrays can have.
+/// Most dimensions of an array in PostgreSQL.
 const DIMENSIONS_MAX: i32 = 6;
 
 fn insufficient() -> ValueError {

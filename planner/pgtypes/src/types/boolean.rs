@@ -1,4 +1,4 @@
-//! boolean: `t` and `f`; any beginning of true, false, yes, no; on, off, 1, 0.
+//! boolean: written as `t` and `f`. Accepted are on, off, 1, 0, and any prefix of true, false, yes and no.
 
 use crate::error::{INVALID_BINARY, ValueError};
 use crate::types::trim;

@@ -1,4 +1,4 @@
-//! bytea: `\x` and hexadecimal digits, or the older escapes `\\` and `\ooo`.
+//! bytea: `\x` with hexadecimal digits, or the older form with the escapes `\\` and `\ooo`.
 
 use bytes::{BufMut, BytesMut};
 
@@ -35,7 +35,7 @@ fn parse_hex(digits: &[u8]) -> Result<Vec<u8>, ValueError> {
 
 fn hex_digit(rest: &[u8]) -> Result<u8, ValueError> {
     digit(rest[0]).ok_or_else(|| {
-        // A character of several bytes is shown whole.
+        // A multi-byte character is shown as a whole.
         let end = (1..rest.len().min(4)).find(|end| rest[*end] & 0xc0 != 0x80).unwrap_or(rest.len().min(4));
         ValueError::new(INVALID_PARAMETER, format!("invalid hexadecimal digit: \"{}\"", lossy(&rest[..end])))
     })

@@ -1,5 +1,5 @@
-//! real and double precision: the shortest text that reads back as the same float, `Infinity`, `NaN`; in: what `strtod`
-//! takes.
+//! real and double precision. Written as the shortest text that is read back as the same float, or as `Infinity` or
+//! `NaN`. Accepted is everything that C's `strtod` accepts.
 
 use std::io::Write as _;
 
@@ -8,19 +8,19 @@ use bytes::{BufMut, BytesMut};
 use crate::error::{OUT_OF_RANGE, ValueError, lossy};
 use crate::types::{integer, trim};
 
-/// Powers of ten that a double holds exactly.
+/// Powers of ten that are exact as a double.
 const POWERS_F64: [f64; 23] = [
     1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10, 1e11, 1e12, 1e13, 1e14, 1e15, 1e16, 1e17, 1e18, 1e19, 1e20,
     1e21, 1e22,
 ];
-/// Powers of ten that a float holds exactly.
+/// Powers of ten that are exact as a float.
 const POWERS_F32: [f32; 11] = [1e0, 1e1, 1e2, 1e3, 1e4, 1e5, 1e6, 1e7, 1e8, 1e9, 1e10];
-/// Digits that a `u64` holds without overflow.
+/// Number of digits that always fit a `u64`.
 const DIGITS_SAFE: usize = 18;
 
 #[inline]
 pub(crate) fn parse_f64(input: &[u8]) -> Result<f64, ValueError> {
-    // Both operands are exact, so that the one division rounds correctly.
+    // Both operands are exact, so the division rounds correctly.
     if let Some(short) = short_decimal(input)
         && short.mantissa <= 1 << 53
         && short.scale < POWERS_F64.len()
@@ -46,11 +46,11 @@ pub(crate) fn parse_f32(input: &[u8]) -> Result<f32, ValueError> {
 struct ShortDecimal {
     is_negative: bool,
     mantissa: u64,
-    /// Digits behind the point.
+    /// Number of digits after the point.
     scale: usize,
 }
 
-/// `-?[0-9]+(\.[0-9]*)?` of at most 18 digits, what nearly every input is.
+/// Parses `-?[0-9]+(\.[0-9]*)?` with at most 18 digits. Nearly all input has this form.
 #[inline]
 fn short_decimal(input: &[u8]) -> Option<ShortDecimal> {
     let (is_negative, digits) = match input {
@@ -119,14 +119,14 @@ fn out_of_range(input: &[u8], type_name: &str) -> ValueError {
     ValueError::new(OUT_OF_RANGE, format!("\"{}\" is out of range for type {type_name}", lossy(input)))
 }
 
-/// Whether a number that became 0 is written with other digits than 0.
+/// Whether the text has a digit other than 0, although its value was rounded to 0.
 fn has_value(text: &str) -> bool {
     let mantissa =
         if text.contains(['x', 'X']) { text.split(['p', 'P', 'x', 'X']).nth(1) } else { text.split(['e', 'E']).next() };
     mantissa.is_some_and(|digits| digits.bytes().any(|b| b != b'0' && b.is_ascii_hexdigit()))
 }
 
-/// C's hexadecimal floats, `0x1.8p3`; exact up to 15 digits.
+/// Parses C's hexadecimal floats, such as `0x1.8p3`. They may have up to 15 digits.
 fn hexadecimal(text: &str) -> Option<f64> {
     let (sign, size) = match text.as_bytes().first()? {
         b'-' => (-1.0, &text[1..]),
@@ -145,11 +145,11 @@ fn hexadecimal(text: &str) -> Option<f64> {
     }
     let value = i64::from_str_radix(&joined, 16).ok()? as f64;
     let shift = exponent.checked_sub(i32::try_from(fraction.len()).ok()? * 4)?.clamp(-2000, 2000);
-    // In two steps: a single power can leave the range where the product does not.
+    // The power is applied in two steps: by itself it could overflow although the product does not.
     Some(sign * value * 2_f64.powi(shift / 2) * 2_f64.powi(shift - shift / 2))
 }
 
-/// Significant digits of a double and of a float that survive a trip through text.
+/// Significant digits that survive a conversion to double or float and back.
 const DIGITS_F64: i32 = 15;
 const DIGITS_F32: i32 = 6;
 
@@ -159,7 +159,7 @@ pub(crate) fn write_f64(value: f64, extra_float_digits: i32, out: &mut BytesMut)
     }
     let mut buffer = [0_u8; 40];
     if extra_float_digits > 0 {
-        // Numbers that are exact and short, as metrics often are, need no search for digits.
+        // Short decimals, which metrics often are, need no search for the shortest text.
         if let Some(whole) = as_integer(value) {
             return integer::write(whole, out);
         }
@@ -200,29 +200,30 @@ pub(crate) fn write_f32(value: f32, extra_float_digits: i32, out: &mut BytesMut)
     }
 }
 
-/// Decimals of at most so many digits are told apart by a double.
+/// Decimals below this limit, counted in units of their last digit, are all different as doubles.
 const DECIMALS_MAX: f64 = 1e15;
-/// Digits behind the point of a [`Decimal`].
+/// Number of digits after the point in a [`Decimal`].
 const FRACTION_DIGITS: usize = 4;
 const FRACTION: u64 = 10_u64.pow(FRACTION_DIGITS as u32);
 
-/// A whole number with a sign that its digits show (which -0 has not), short enough to be written as it is.
+/// The value as an integer, if it is whole and short enough to be written without an exponent. Not for -0, whose sign
+/// would be lost.
 #[inline]
 pub(crate) fn as_integer(value: f64) -> Option<i64> {
     let whole = value as i64;
     ((whole as f64).to_bits() == value.to_bits() && value.abs() < DECIMALS_MAX).then_some(whole)
 }
 
-/// A number of few digits behind the point, not all of them zero.
+/// A decimal with a few digits after the point, of which at least one is not 0.
 #[derive(Clone, Copy)]
 pub(crate) struct Decimal {
     is_negative: bool,
-    /// In units of the last digit.
+    /// The value in units of the last digit.
     size: u64,
 }
 
-/// The decimal that reads back as this double, where one of up to 15 digits does: no two of those read as the same double,
-/// so that it is the shortest.
+/// The decimal that is read back as this double, if there is one with at most 15 digits, [`FRACTION_DIGITS`] of them
+/// after the point. No two such decimals give the same double, so it is also the shortest.
 #[inline]
 pub(crate) fn as_decimal(value: f64) -> Option<Decimal> {
     let scaled = value.abs() * FRACTION as f64;
@@ -260,7 +261,7 @@ fn special(value: f64) -> Option<&'static [u8]> {
     None
 }
 
-/// Digits without trailing zeros; the value is 0.d1d2d3.. x 10^(exponent + 1).
+/// Digits without trailing zeros. The value is 0.d1d2d3.. x 10^(exponent + 1).
 #[derive(Clone, Copy)]
 struct Digits<'a> {
     is_negative: bool,
@@ -268,10 +269,10 @@ struct Digits<'a> {
     exponent: i32,
 }
 
-/// Takes `-d.ddde-x`, as Rust prints it, apart.
+/// Splits `-d.ddde-x`, Rust's scientific notation.
 fn scientific<'a>(buffer: &'a mut [u8; 40], number: std::fmt::Arguments<'_>) -> Digits<'a> {
     let mut rest = &mut buffer[..];
-    // 17 digits, sign, point and exponent fit in 25 bytes.
+    // 17 digits, sign, point and exponent fit 25 bytes.
     let fits = rest.write_fmt(number);
     debug_assert!(fits.is_ok(), "a float's text is short");
     let length = 40 - rest.len();
@@ -290,7 +291,7 @@ fn scientific<'a>(buffer: &'a mut [u8; 40], number: std::fmt::Arguments<'_>) -> 
     Digits { is_negative, digits: &buffer[start..end], exponent: exponent.unwrap_or(0) }
 }
 
-/// Prints as C's `%g` does: positional for exponents from `low` up to, not including, `high`.
+/// Writes a number like C's `%g`. Exponents from `low` up to, but not including, `high` are written without an `e`.
 fn write_scientific(number: Digits<'_>, low: i32, high: i32, out: &mut BytesMut) {
     let Digits { is_negative, digits, exponent } = number;
     if is_negative {
@@ -324,10 +325,10 @@ fn write_scientific(number: Digits<'_>, low: i32, high: i32, out: &mut BytesMut)
     }
 }
 
-/// Whether the digits lie exactly between the float and a neighbour. Rust takes such digits for an even mantissa, since
-/// reading them back rounds to even; PostgreSQL never does, for readers that round otherwise.
+/// Whether the digits lie exactly halfway between the float and a neighbour. Rust uses such digits for an even
+/// mantissa, since parsers round to even. PostgreSQL never does, because some parsers round differently.
 ///
-/// `exponent` holds the biased exponent in its low 11 bits.
+/// `exponent` has the biased exponent in its low 11 bits.
 fn is_halfway(number: Digits<'_>, fraction: u64, exponent: u64, mantissa_bits: u32) -> bool {
     let biased = (exponent & 0x7ff) as i32;
     let bias = if mantissa_bits == 52 { 1075 } else { 150 };
@@ -338,7 +339,7 @@ fn is_halfway(number: Digits<'_>, fraction: u64, exponent: u64, mantissa_bits: u
         return false;
     };
     let decimal_power = number.exponent + 1 - number.digits.len() as i32;
-    // A lower neighbour of a power of two is only half as far: its middle is a quarter step below.
+    // For a power of two, the lower neighbour is only half as far away, so the midpoint is a quarter step below.
     let quarters = u128::from(mantissa) * 4;
     if quarters == 0 {
         return false;
@@ -348,7 +349,7 @@ fn is_halfway(number: Digits<'_>, fraction: u64, exponent: u64, mantissa_bits: u
 
 /// Whether `a` x 10^`a_power` = `b` x 2^`b_power`.
 fn is_equal(a: u128, a_power: i32, b: u128, b_power: i32) -> bool {
-    // Compare odd parts, powers of five and powers of two: a x 5^p x 2^p = b x 2^q.
+    // Compares odd parts, powers of five and powers of two: a x 5^p x 2^p = b x 2^q.
     let five = |size: u32| 5_u128.checked_pow(size);
     let (left, right) = if a_power >= 0 {
         let Some(left) = five(a_power.unsigned_abs()).and_then(|f| a.checked_mul(f)) else { return false };

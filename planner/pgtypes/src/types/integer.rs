@@ -1,11 +1,11 @@
-//! smallint, integer, bigint: decimal digits with a sign, spaces around them.
+//! smallint, integer, bigint: decimal digits with an optional sign, and spaces around them.
 
 use bytes::BufMut;
 
 use crate::error::ValueError;
 use crate::types::trim;
 
-/// Digits that never overflow an `i64`.
+/// Number of digits that always fit an `i64`.
 const DIGITS_SAFE: usize = 18;
 
 /// Parses an integer between `min` and `max`.
@@ -18,7 +18,7 @@ pub(crate) fn parse(input: &[u8], min: i64, max: i64, type_name: &str) -> Result
     }
 }
 
-/// `-?[0-9]{1,18}`, what nearly every input is.
+/// Parses `-?[0-9]{1,18}`. Nearly all input has this form.
 #[inline]
 fn parse_short(input: &[u8]) -> Option<i64> {
     let (is_negative, digits) = match input {
@@ -53,12 +53,12 @@ fn parse_any(input: &[u8], min: i64, max: i64, type_name: &str) -> Result<i64, V
     let mut value = Some(0_i64);
     for (place, &byte) in digits.iter().enumerate() {
         if !byte.is_ascii_digit() {
-            // PostgreSQL stops at the digit that overflows, before it sees what comes behind.
+            // PostgreSQL reports an overflow at the digit that causes it, before it sees an invalid character after it.
             let error = if overflows(&digits[..place], min) { ValueError::range } else { ValueError::syntax };
             return Err(error(type_name, input));
         }
         let digit = i64::from(byte - b'0');
-        // Negative all along, since the least value has no positive twin.
+        // The value is accumulated as a negative number, since the least value has no positive counterpart.
         value = value.and_then(|v| v.checked_mul(10)).and_then(|v| v.checked_sub(digit));
     }
     let value = if is_negative { value } else { value.and_then(i64::checked_neg) };
@@ -105,7 +105,7 @@ pub(crate) fn write(value: i64, out: &mut impl BufMut) {
     write_u64(value.unsigned_abs(), out);
 }
 
-/// Appends two digits of a number below 100.
+/// Appends the two digits of a number below 100.
 #[inline]
 pub(crate) fn write_two(value: u32, out: &mut impl BufMut) {
     let pair = (value % 100) as usize * 2;

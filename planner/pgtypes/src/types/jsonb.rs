@@ -1,19 +1,20 @@
-//! jsonb as text in PostgreSQL's normal form: keys by length, then bytes, the last of equal keys; one space behind `,` and
-//! `:`; numbers without exponent, their digits kept.
+//! jsonb as text in PostgreSQL's normal form. Keys are ordered by length, then by bytes. Of equal keys the last one is
+//! kept. One space follows `,` and `:`. Numbers have no exponent and keep their digits.
 
 use std::fmt::Write as _;
 
 use crate::error::{INVALID_TEXT, OUT_OF_RANGE, TOO_COMPLEX, UNTRANSLATABLE, ValueError};
 use crate::types::string;
 
-/// Nested arrays and objects; each takes a frame of the stack.
+/// Most levels of nested arrays and objects. Each takes a frame of the stack.
 const DEPTH_MAX: usize = 500;
-/// Zeros that a number's exponent may add. PostgreSQL allows 131072, in a form that takes no room; every double fits.
+/// Most zeros that a number's exponent may add. PostgreSQL allows 131072, which take no space in its format. This limit
+/// suffices for every double.
 const ZEROS_MAX: i64 = 400;
-/// Bytes of the line that an error shows before its place.
+/// Most bytes that an error shows of the line before its position.
 const CONTEXT_BYTES: usize = 50;
 
-/// The normal form of a JSON text.
+/// Converts a JSON text to the normal form.
 pub(crate) fn normalise(input: &[u8]) -> Result<String, ValueError> {
     let text = string::check(input)?;
     let mut reader =
@@ -26,7 +27,7 @@ pub(crate) fn normalise(input: &[u8]) -> Result<String, ValueError> {
     Ok(reader.out)
 }
 
-/// The binary form: a version byte, then the text.
+/// Reads the binary form: a version byte, then the text.
 pub(crate) fn parse_binary(bytes: &[u8]) -> Result<String, ValueError> {
     match bytes {
         [1, text @ ..] => normalise(text),
@@ -42,13 +43,13 @@ enum Token {
     Mark(u8),
     String,
     Number,
-    /// true, false, null.
+    /// true, false or null.
     Word,
 }
 
 struct Reader<'a> {
     text: &'a str,
-    /// Behind the present token.
+    /// Position after the current token.
     place: usize,
     token: Token,
     token_start: usize,
@@ -101,7 +102,7 @@ impl<'a> Reader<'a> {
     fn object(&mut self, depth: usize) -> Result<(), ValueError> {
         check_depth(depth)?;
         let start = self.out.len();
-        // Values are written behind each other first, then put in the order of their keys.
+        // Members are written in the order of the input first, then sorted by their keys.
         let mut members: Vec<(String, std::ops::Range<usize>)> = Vec::new();
         self.advance()?;
         while self.token != Token::Mark(b'}') || !members.is_empty() {
@@ -188,14 +189,14 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Moves behind letters and digits; at least one character.
+    /// Moves to the end of letters and digits, by at least one character.
     fn word_end(&mut self) {
         let rest = &self.text[self.place..];
         let length = rest.bytes().take_while(|byte| is_word_byte(*byte)).count();
         self.place += length.max(rest.chars().next().map_or(0, char::len_utf8));
     }
 
-    /// Moves behind the closing quote; escapes are checked by [`Reader::string`].
+    /// Moves to the position after the closing quote. [`Reader::string`] checks the escapes.
     fn skip_string(&mut self) -> Result<(), ValueError> {
         let bytes = self.text.as_bytes();
         let mut place = self.place + 1;
@@ -218,7 +219,7 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// The present string token without its quotes and escapes.
+    /// The current string token without quotes and escapes.
     fn string(&mut self) -> Result<String, ValueError> {
         let (start, end) = (self.token_start + 1, self.place - 1);
         let mut value = String::with_capacity(end - start);
@@ -231,7 +232,7 @@ impl<'a> Reader<'a> {
         Ok(value)
     }
 
-    /// Reads the escape at `place`, returns the place behind it.
+    /// Reads the escape at `place`, and returns the position after it.
     fn escape(&mut self, place: usize, end: usize, value: &mut String) -> Result<usize, ValueError> {
         let plain = match self.text.as_bytes()[place + 1] {
             quoted @ (b'"' | b'\\' | b'/') => char::from(quoted),
@@ -290,7 +291,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// The number of the `\uXXXX` at `place`.
+    /// The code unit in the `\uXXXX` at `place`.
     fn four_digits(&mut self, place: usize, end: usize) -> Result<u32, ValueError> {
         let digits = self.text.get(place + 2..(place + 6).min(end)).unwrap_or_default();
         if digits.len() == 4 && digits.bytes().all(|b| b.is_ascii_hexdigit()) {
@@ -319,7 +320,7 @@ impl<'a> Reader<'a> {
             .with_context(self.context())
     }
 
-    /// The line up to the present place.
+    /// The line up to the current position, for an error's context.
     fn context(&self) -> String {
         let before = &self.text[..self.text.floor_char_boundary(self.place)];
         let line_start = before.rfind('\n').map_or(0, |newline| newline + 1);
@@ -347,7 +348,7 @@ fn check_depth(depth: usize) -> Result<(), ValueError> {
     Ok(())
 }
 
-/// Bytes of a JSON number and of letters stuck to it, and whether it is whole and they are none.
+/// The length of a JSON number with any letters attached to it, and whether it is a valid number without such letters.
 fn number_end(bytes: &[u8]) -> (usize, bool) {
     let digits = |from: usize| bytes.get(from..).unwrap_or_default().iter().take_while(|b| b.is_ascii_digit()).count();
     let mut place = usize::from(bytes.first() == Some(&b'-'));
@@ -398,7 +399,7 @@ fn write_string(value: &str, out: &mut String) {
     out.push('"');
 }
 
-/// Writes a number as `numeric` prints it: all its digits, no exponent.
+/// Writes a number like `numeric`: with all its digits and no exponent.
 fn write_number(number: &str, out: &mut String) -> Result<(), ValueError> {
     let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (sign, mantissa) = mantissa.strip_prefix('-').map_or(("", mantissa), |rest| ("-", rest));
@@ -412,7 +413,7 @@ fn write_number(number: &str, out: &mut String) -> Result<(), ValueError> {
         out.push_str(sign);
     }
     let digits = format!("{whole}{fraction}");
-    // Digits before the point once the exponent is applied; 0 or less: zeros follow the point.
+    // Number of digits before the point, with the exponent applied. If it is 0 or less, zeros follow the point.
     let point = whole.len() as i64 + exponent;
     let scale = (fraction.len() as i64 - exponent).max(0) as usize;
     let padded: String = if point <= 0 {

@@ -10,13 +10,13 @@ pub(crate) mod numeric;
 pub(crate) mod string;
 pub(crate) mod uuid;
 
-/// C's `isspace`, which PostgreSQL skips around most values.
+/// C's `isspace`. PostgreSQL skips these characters around most values.
 #[inline]
 pub(crate) fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t'..=b'\r')
 }
 
-/// The input without the spaces around it.
+/// The input without surrounding spaces.
 #[inline]
 pub(crate) fn trim(mut input: &[u8]) -> &[u8] {
     while let [first, rest @ ..] = input

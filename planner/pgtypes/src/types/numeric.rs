@@ -1,29 +1,33 @@
-//! numeric, held as an `i128` of 10^-scale units.
+//! numeric. With precision and scale, a value is an `i128` in units of 10^-scale, and excess digits are rounded half
+//! away from zero. Without them, it is a byte string (`meridian_proto::numeric`).
 //!
-//! With precision and scale, digits too many are rounded half away from zero. Without, we hold 22 digits before and 16
-//! behind the point and refuse what does not fit, since PostgreSQL would keep it.
+//! Older columns without limits have 22 digits before and 16 after the point. A value that does not fit is refused
+//! there, since PostgreSQL would keep all its digits.
 
 use bytes::{BufMut, BytesMut};
-use meridian_proto::types::NUMERIC_UNLIMITED;
+use meridian_proto::numeric::{Numeric, SCALE_MAX, WHOLE_DIGITS_MAX, decode, encode, encode_digits, write_text};
+use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
 use crate::error::{INVALID_BINARY, OUT_OF_RANGE, ValueError};
 use crate::types::trim;
 
-/// Digits of an `i128` that are always safe.
+/// Number of digits that always fit an `i128`.
 const DIGITS_MAX: u32 = 38;
-/// Digits that a `u64` holds without overflow.
+/// Number of digits that always fit a `u64`.
 const DIGITS_SAFE: usize = 18;
-/// Exponents beyond give 0 or an overflow anyway.
+/// Limit for exponents. Greater ones give 0 or an overflow in any case.
 const EXPONENT_MAX: i64 = 200_000;
 
-/// Precision and scale of a type, `None` without limits.
-pub(crate) type Limits = Option<(u8, i8)>;
+/// Precision and scale of a type.
+pub(crate) type Limits = (u8, i8);
 
-/// A decimal number of any length: 0.`digits` x 10^`point`. `digits` holds values 0-9, the first not 0.
+/// A decimal number of any length: 0.`digits` x 10^`point`. Digits are values from 0 to 9, the first one not 0.
 struct Decimal {
     is_negative: bool,
     digits: Vec<u8>,
     point: i64,
+    /// Number of digits that were written after the point.
+    scale: i64,
 }
 
 #[inline]
@@ -34,10 +38,10 @@ pub(crate) fn parse(input: &[u8], limits: Limits) -> Result<i128, ValueError> {
     }
 }
 
-/// `-?[0-9]+(\.[0-9]+)?` of at most 18 digits that fits without rounding.
+/// Parses `-?[0-9]+(\.[0-9]+)?` with at most 18 digits, if it fits without rounding.
 #[inline]
 fn parse_short(input: &[u8], limits: Limits) -> Option<i128> {
-    let (precision, scale) = limits.unwrap_or(NUMERIC_UNLIMITED);
+    let (precision, scale) = limits;
     let (is_negative, digits) = match input {
         [b'-', rest @ ..] => (true, rest),
         _ => (false, input),
@@ -60,7 +64,7 @@ fn parse_short(input: &[u8], limits: Limits) -> Option<i128> {
     }
     let missing = u32::try_from(i32::from(scale) - fraction_digits).ok()?;
     let value = i128::from(size).checked_mul(10_i128.checked_pow(missing)?)?;
-    if value >= 10_i128.checked_pow(precision.into())? {
+    if value >= 10_i128.checked_pow(precision.min(NUMERIC_DIGITS_MAX).into())? {
         return None;
     }
     Some(if is_negative { -value } else { value })
@@ -90,7 +94,8 @@ fn read(input: &[u8]) -> Result<Decimal, ValueError> {
     }
     let leading = digits().take_while(|b| **b == b'0').count();
     let digits = digits().skip(leading).map(|b| b - b'0').collect();
-    Ok(Decimal { is_negative, digits, point: point as i64 - leading as i64 + exponent })
+    let scale = fraction.len() as i64 - exponent;
+    Ok(Decimal { is_negative, digits, point: point as i64 - leading as i64 + exponent, scale: scale.max(0) })
 }
 
 fn is_word(rest: &[u8], is_signed: bool) -> bool {
@@ -116,19 +121,54 @@ fn exponent(text: &[u8]) -> Option<i64> {
     Some(if is_negative { -size } else { size })
 }
 
-/// Rounds to the scale, checks the precision.
+/// Parses a literal and appends its byte string.
+pub(crate) fn parse_unlimited(input: &[u8], out: &mut Vec<u8>) -> Result<(), ValueError> {
+    let trimmed = trim(input);
+    let word = trimmed.strip_prefix(b"-").or_else(|| trimmed.strip_prefix(b"+")).unwrap_or(trimmed);
+    if is_word(word, word.len() != trimmed.len()) {
+        encode(&special(word.eq_ignore_ascii_case(b"nan"), trimmed.starts_with(b"-")), out);
+        return Ok(());
+    }
+    encode_decimal(read(input)?, out)
+}
+
+fn special(is_nan: bool, is_negative: bool) -> Numeric {
+    match (is_nan, is_negative) {
+        (true, _) => Numeric::NaN,
+        (_, true) => Numeric::NegInfinity,
+        _ => Numeric::Infinity,
+    }
+}
+
+fn encode_decimal(decimal: Decimal, out: &mut Vec<u8>) -> Result<(), ValueError> {
+    let Decimal { is_negative, mut digits, point, scale } = decimal;
+    let is_zero = digits.iter().all(|digit| *digit == 0);
+    let scale = u32::try_from(scale).ok().filter(|scale| *scale <= SCALE_MAX);
+    let scale = scale.filter(|_| is_zero || point <= WHOLE_DIGITS_MAX as i64);
+    let scale = scale.ok_or_else(|| ValueError::new(OUT_OF_RANGE, "value overflows numeric format"))?;
+    if is_zero {
+        digits.clear();
+    } else {
+        // An exponent can add zeros, so the digits are filled up to the scale.
+        digits.resize(usize::try_from(point + i64::from(scale)).unwrap_or(0), 0);
+    }
+    encode_digits(is_negative, digits, scale, out);
+    Ok(())
+}
+
+/// Rounds to the scale and checks the precision.
 fn fit(decimal: &Decimal, limits: Limits) -> Result<i128, ValueError> {
-    let (precision, scale) = limits.unwrap_or(NUMERIC_UNLIMITED);
-    // Digits that are kept: those before the point and `scale` behind it.
+    let ((precision, scale), keeps_all) = (limits, limits == NUMERIC_UNLIMITED);
+    // Number of digits that are kept: those before the point and `scale` after it.
     let kept = decimal.point + i64::from(scale);
     let significant = decimal.digits.iter().rposition(|d| *d != 0).map_or(0, |last| last as i64 + 1);
     if significant == 0 {
         return Ok(0);
     }
-    if limits.is_none() && significant > kept {
+    if keeps_all && significant > kept {
         return Err(unlimited_overflow());
     }
-    let overflow = || if limits.is_none() { unlimited_overflow() } else { overflow(precision, scale) };
+    let overflow = || if keeps_all { unlimited_overflow() } else { overflow(precision, scale) };
     if kept > i64::from(DIGITS_MAX) {
         return Err(overflow());
     }
@@ -154,20 +194,20 @@ fn overflow(precision: u8, scale: i8) -> ValueError {
 }
 
 fn unlimited_overflow() -> ValueError {
-    let (precision, scale) = NUMERIC_UNLIMITED;
-    let whole = i32::from(precision) - i32::from(scale);
+    let (_, scale) = NUMERIC_UNLIMITED;
+    let whole = i32::from(NUMERIC_DIGITS_MAX) - i32::from(scale);
     ValueError::new(OUT_OF_RANGE, "numeric field overflow")
         .with_detail(format!("A numeric without precision holds {whole} digits before and {scale} behind the point."))
 }
 
-/// Brings a value of one scale to that of a type, with PostgreSQL's rounding.
+/// Converts a value from one scale to that of a type, with PostgreSQL's rounding.
 pub fn rescale(value: i128, scale: i8, limits: Limits) -> Result<i128, ValueError> {
     let digits: Vec<u8> = value.unsigned_abs().to_string().bytes().map(|b| b - b'0').collect();
     let point = digits.len() as i64 - i64::from(scale);
-    fit(&Decimal { is_negative: value < 0, digits, point }, limits)
+    fit(&Decimal { is_negative: value < 0, digits, point, scale: 0 }, limits)
 }
 
-/// Appends a value of `scale` with all its digits, or without trailing zeros behind the point.
+/// Appends the text of a value with all its digits, or without trailing zeros after the point.
 pub(crate) fn write(value: i128, scale: i8, trimmed: bool, out: &mut BytesMut) {
     if value < 0 {
         out.put_u8(b'-');
@@ -204,7 +244,7 @@ pub(crate) fn write(value: i128, scale: i8, trimmed: bool, out: &mut BytesMut) {
 fn digits_of(mut size: u128, buffer: &mut [u8; 40]) -> &[u8] {
     let mut start = buffer.len();
     loop {
-        // Division of 128 bits is slow: leave it as soon as the rest is short.
+        // Division of 128 bits is slow, so it stops as soon as the rest fits 64 bits.
         if let Ok(mut short) = u64::try_from(size) {
             loop {
                 start -= 1;
@@ -222,18 +262,27 @@ fn digits_of(mut size: u128, buffer: &mut [u8; 40]) -> &[u8] {
 }
 
 const SIGN_NEGATIVE: u16 = 0x4000;
+/// Signs of the binary form that stand for NaN and the infinities.
 const SIGNS_SPECIAL: [u16; 3] = [0xc000, 0xd000, 0xf000];
+/// Display scale that PostgreSQL sends for infinities.
+const SPECIAL_SCALE: u16 = 0x20;
 const DISPLAY_SCALE_MAX: u16 = 0x3fff;
 
-/// Reads PostgreSQL's binary form: counts, weight, sign and display scale, then digits of base 10000.
-pub(crate) fn parse_binary(bytes: &[u8], limits: Limits) -> Result<i128, ValueError> {
+/// A value that was read in binary form.
+enum Binary {
+    Finite(Decimal),
+    Special(Numeric),
+}
+
+/// Reads PostgreSQL's binary form: number of digits, weight, sign and display scale, then digits of base 10000.
+fn read_binary(bytes: &[u8]) -> Result<Binary, ValueError> {
     let word = |place: usize| bytes.get(place * 2..place * 2 + 2).map(|b| u16::from_be_bytes([b[0], b[1]]));
     let (Some(count), Some(weight), Some(sign), Some(display_scale)) = (word(0), word(1), word(2), word(3)) else {
         return Err(ValueError::binary_length(bytes.len(), 8));
     };
     let invalid = |part: &str| ValueError::new(INVALID_BINARY, format!("invalid {part} in external \"numeric\" value"));
     if SIGNS_SPECIAL.contains(&sign) {
-        return Err(no_such_value(if sign == 0xc000 { b"nan" } else { b"inf" }));
+        return Ok(Binary::Special(special(sign == SIGNS_SPECIAL[0], sign == SIGNS_SPECIAL[2])));
     }
     if sign != 0 && sign != SIGN_NEGATIVE {
         return Err(invalid("sign"));
@@ -251,16 +300,58 @@ pub(crate) fn parse_binary(bytes: &[u8], limits: Limits) -> Result<i128, ValueEr
         digits.extend([digit / 1000, digit / 100 % 10, digit / 10 % 10, digit % 10].map(|d| d as u8));
     }
     let mut point = (i64::from(weight as i16) + 1) * 4;
-    // Digits behind the display scale are cut, as PostgreSQL cuts them.
+    // Digits beyond the display scale are cut off, as in PostgreSQL.
     let shown = (point + i64::from(display_scale)).clamp(0, digits.len() as i64);
     digits.truncate(shown as usize);
     let leading = digits.iter().take_while(|d| **d == 0).count();
     digits.drain(..leading);
     point -= leading as i64;
-    fit(&Decimal { is_negative: sign == SIGN_NEGATIVE, digits, point }, limits)
+    let scale = display_scale.into();
+    Ok(Binary::Finite(Decimal { is_negative: sign == SIGN_NEGATIVE, digits, point, scale }))
 }
 
-/// Appends the binary form of a decimal text as [`write`] prints it.
+pub(crate) fn parse_binary(bytes: &[u8], limits: Limits) -> Result<i128, ValueError> {
+    match read_binary(bytes)? {
+        Binary::Finite(decimal) => fit(&decimal, limits),
+        Binary::Special(Numeric::NaN) => Err(no_such_value(b"nan")),
+        Binary::Special(_) => Err(no_such_value(b"inf")),
+    }
+}
+
+/// Reads a binary form and appends its byte string.
+pub(crate) fn parse_unlimited_binary(bytes: &[u8], out: &mut Vec<u8>) -> Result<(), ValueError> {
+    match read_binary(bytes)? {
+        Binary::Finite(decimal) => encode_decimal(decimal, out),
+        Binary::Special(value) => {
+            encode(&value, out);
+            Ok(())
+        }
+    }
+}
+
+/// Appends the text form of a byte string.
+pub(crate) fn write_unlimited(bytes: &[u8], out: &mut impl BufMut) {
+    let mut text = Vec::with_capacity(2 * bytes.len() + 2);
+    write_text(bytes, &mut text);
+    out.put_slice(&text);
+}
+
+/// Appends PostgreSQL's binary form of a byte string.
+pub(crate) fn write_unlimited_binary(bytes: &[u8], out: &mut BytesMut) {
+    let (sign, display_scale) = match decode(bytes) {
+        Some(Numeric::NaN) => (SIGNS_SPECIAL[0], 0),
+        Some(Numeric::Infinity) => (SIGNS_SPECIAL[1], SPECIAL_SCALE),
+        Some(Numeric::NegInfinity) => (SIGNS_SPECIAL[2], SPECIAL_SCALE),
+        _ => {
+            let mut text = Vec::with_capacity(2 * bytes.len() + 2);
+            write_text(bytes, &mut text);
+            return write_binary_text(&text, out);
+        }
+    };
+    [0, 0, sign, display_scale].iter().for_each(|word| out.put_u16(*word));
+}
+
+/// Appends the binary form of a decimal that [`write`] has printed.
 pub(crate) fn write_binary_text(text: &[u8], out: &mut BytesMut) {
     let (is_negative, text) = match text {
         [b'-', rest @ ..] => (true, rest),
@@ -268,7 +359,7 @@ pub(crate) fn write_binary_text(text: &[u8], out: &mut BytesMut) {
     };
     let mark = text.iter().position(|b| *b == b'.').unwrap_or(text.len());
     let (whole, fraction) = (&text[..mark], text.get(mark + 1..).unwrap_or_default());
-    // Digits of base 10000 on both sides of the point, the outer ones padded with zeros.
+    // The digits are grouped by four on both sides of the point. The outer groups are filled with zeros.
     let mut groups: Vec<u16> = Vec::with_capacity(text.len() / 4 + 2);
     let number = |digits: &[u8]| digits.iter().fold(0_u16, |v, d| v * 10 + u16::from(d - b'0'));
     let (head, body) = whole.split_at(whole.len() % 4);

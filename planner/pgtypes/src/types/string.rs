@@ -1,4 +1,4 @@
-//! text, varchar(n), char(n): valid UTF-8 without NUL, lengths in characters.
+//! text, varchar(n), char(n): valid UTF-8 without NUL characters. Lengths count characters.
 
 use std::borrow::Cow;
 
@@ -7,13 +7,14 @@ use meridian_proto::SqlType;
 
 use crate::error::{NOT_IN_REPERTOIRE, STRING_TOO_LONG, ValueError};
 
-/// The input as text that PostgreSQL would store.
+/// Checks that PostgreSQL could store the input as text.
 #[inline]
 pub(crate) fn check(input: &[u8]) -> Result<&str, ValueError> {
     check_within(input, input.len())
 }
 
-/// The first `length` bytes of the input as text. Bytes behind show in the error, where a character is cut short.
+/// The first `length` bytes of the input as text. If a character is cut off there, the error shows the bytes after it,
+/// too.
 #[inline]
 pub(crate) fn check_within(input: &[u8], length: usize) -> Result<&str, ValueError> {
     let text = std::str::from_utf8(&input[..length]).map_err(|error| invalid(&input[error.valid_up_to()..]))?;
@@ -35,10 +36,11 @@ fn invalid(bytes: &[u8]) -> ValueError {
     ValueError::new(NOT_IN_REPERTOIRE, format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" ")))
 }
 
-/// The text as a column of this type keeps it: spaces beyond the length cut, of char(n) all spaces at the end, which are
-/// put back where values are written. So texts compare, join and group as PostgreSQL's char(n), which ignores them.
+/// The text as a column of this type stores it. Spaces beyond the length are cut off. A char(n) loses all trailing
+/// spaces; they are added again when it is written. Stored values thus compare, join and group like PostgreSQL's
+/// char(n), which ignores trailing spaces.
 ///
-/// Error: 22001 where more than spaces would be cut. Types without a length keep every text.
+/// Error: 22001 if other characters than spaces would be cut off. Types without a length accept every text.
 #[inline]
 pub fn fit_length<'a>(sql_type: &SqlType, text: &'a str) -> Result<Cow<'a, str>, ValueError> {
     match sql_type {
@@ -62,13 +64,13 @@ fn fit_char(length: u32, text: &str) -> Result<Cow<'_, str>, ValueError> {
     }
 }
 
-/// Appends a char(n) with the spaces that fill it.
+/// Appends a char(n) padded with spaces.
 pub(crate) fn write_char(text: &str, length: usize, out: &mut BytesMut) {
     out.put_slice(text.as_bytes());
     out.put_bytes(b' ', length.saturating_sub(text.chars().count()));
 }
 
-/// At most `length` characters of the text, `None` if more than spaces lie beyond.
+/// At most `length` characters of the text; `None` if anything but spaces would be cut off.
 fn cut(length: u32, text: &str) -> Option<&str> {
     if text.len() <= length as usize {
         return Some(text);

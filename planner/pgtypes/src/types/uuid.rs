@@ -1,4 +1,4 @@
-//! uuid: 32 hexadecimal digits, a hyphen allowed after each four, braces around all.
+//! uuid: 32 hexadecimal digits. Hyphens are allowed after each group of four, and braces around the whole.
 
 use bytes::{BufMut, BytesMut};
 

@@ -1,4 +1,4 @@
-//! Arrays that plans yield in place of a type's own.
+//! Arrays of other types that plans return instead of a SQL type's own.
 
 use std::sync::Arc;
 
@@ -13,7 +13,7 @@ fn check(sql_type: &SqlType, array: impl Array + 'static, expected: &[Option<&st
         (0..array.len()).map(|row| to_text(sql_type, &array, row, &Format::default())).collect();
     let expected: Vec<Option<String>> = expected.iter().map(|value| value.map(str::to_owned)).collect();
     assert_eq!(given, expected, "{sql_type} of {}", array.data_type());
-    // Whole arrays give what single rows give, and the binary form says NULL where the text does.
+    // Encoding a whole array gives the same as encoding single rows, and both forms agree on NULLs.
     let encoder = Encoder::new(sql_type, &array, &Format::default());
     for (row, expected) in expected.iter().enumerate() {
         let mut text = bytes::BytesMut::new();
@@ -47,7 +47,7 @@ fn decimals_of_other_scales_are_brought_to_the_types() {
     };
     check(&SqlType::Numeric(Some((10, 2))), decimal(5, 10, 0), &[Some("5.00")]);
     check(&SqlType::Numeric(Some((10, 2))), decimal(12_345, 10, 3), &[Some("12.35")]);
-    check(&SqlType::Numeric(None), decimal(12_500, 10, 3), &[Some("12.5")]);
+    check(&SqlType::Numeric(None), decimal(12_500, 10, 3), &[Some("12.500")]);
     check(&SqlType::Numeric(Some((10, 2))), Int32Array::from(vec![7]), &[Some("7.00")]);
     check(&SqlType::Numeric(None), Float64Array::from(vec![1.25]), &[Some("1.25")]);
     let wide = Decimal256Array::from(vec![arrow::datatypes::i256::from_i128(12_345)]).with_precision_and_scale(60, 2);
@@ -63,7 +63,7 @@ fn texts_of_every_layout_are_shown() {
     check(&SqlType::Int4, NullArray::new(1), &[None]);
     let codes: DictionaryArray<Int32Type> = vec![Some("a"), None, Some("b"), Some("a")].into_iter().collect();
     check(&SqlType::Text, codes, &[Some("a"), None, Some("b"), Some("a")]);
-    // A NULL that only the dictionary's values know of.
+    // A NULL in the values of a dictionary, not in its keys.
     let values = StringArray::from(vec![Some("a"), None]);
     let codes = DictionaryArray::new(Int8Array::from(vec![1, 0]), Arc::new(values));
     check(&SqlType::Text, codes, &[None, Some("a")]);
@@ -91,7 +91,7 @@ fn times_of_every_unit_are_shown() {
 fn durations_are_shown_as_intervals() {
     check(&SqlType::Interval, DurationSecondArray::from(vec![90_061]), &[Some("1 day 01:01:01")]);
     check(&SqlType::Interval, DurationNanosecondArray::from(vec![-1_500_000_000]), &[Some("-00:00:01.5")]);
-    // More days than an interval can hold are cut to as many as it can.
+    // More days than an interval can have are limited to its maximum.
     let longest = DurationMillisecondArray::from(vec![i64::MAX]);
     check(&SqlType::Interval, longest, &[Some("2147483647 days 07:12:55.807")]);
     check(&SqlType::Interval, IntervalYearMonthArray::from(vec![14]), &[Some("1 year 2 mons")]);

@@ -1,18 +1,18 @@
-//! COPY data, in and out, whole and in pieces.
+//! Reads and writes COPY data, as a whole and in slices.
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
 use meridian_pgtypes::copy::{
     CopyColumns, CopyDecoder, CopyDirection, CopyEncoder, CopyError, CopyFormat, CopyOptionValue, CopyOptions,
 };
-use meridian_pgtypes::{Format, ValueError};
+use meridian_pgtypes::{Encoding, Format, ValueError};
 use meridian_proto::SqlType;
 
 use crate::{cases, text, unescape};
 
 type Columns = Vec<(String, SqlType)>;
 
-/// `a integer, "b,c" text` as a case writes them.
+/// Parses columns as the test cases write them: `a integer, "b,c" text`.
 fn columns(list: &str) -> Columns {
     let mut columns = Vec::new();
     for item in split_list(list) {
@@ -46,7 +46,7 @@ fn split_list(list: &str) -> Vec<&str> {
     items
 }
 
-/// `format csv, force_null (a, b)` as a case writes them.
+/// Parses options as the test cases write them: `format csv, force_null (a, b)`.
 fn options(list: &str, direction: CopyDirection) -> Result<CopyOptions, ValueError> {
     let mut items = Vec::new();
     for item in split_list(list) {
@@ -71,7 +71,7 @@ fn options(list: &str, direction: CopyDirection) -> Result<CopyOptions, ValueErr
     CopyOptions::try_new(&items, direction)
 }
 
-/// Decodes data that comes in slices cut at `cuts`.
+/// Decodes data in slices that are split at `cuts`.
 #[expect(clippy::result_large_err, reason = "the error is what is tested")]
 fn decode(
     options: &CopyOptions,
@@ -106,7 +106,7 @@ fn encode(options: &CopyOptions, columns: &Columns, batches: &[RecordBatch]) -> 
     messages
 }
 
-/// `ok` and the rows in text format, or the parts of the error.
+/// The result of decoding: `ok` and the rows in text format, or the parts of the error.
 fn answer(options: &CopyOptions, columns: &Columns, data: &[u8], cuts: &[usize], batch_rows: usize) -> Vec<Vec<u8>> {
     match decode(options, columns, data, cuts, batch_rows) {
         Ok(batches) => {
@@ -140,7 +140,7 @@ fn copy_in_and_out_are_as_postgresqls() {
         let columns = columns(column_list);
         let data = unescape(data);
         let expected: Vec<Vec<u8>> = expected.iter().map(|field| unescape(field)).collect();
-        let given = if *direction == "in" {
+        let mut given = if *direction == "in" {
             let options = options(option_list, CopyDirection::In).expect("options");
             answer(&options, &columns, &data, &[], 65_536)
         } else {
@@ -148,6 +148,10 @@ fn copy_in_and_out_are_as_postgresqls() {
             let batches = decode(&CopyOptions::default(), &columns, &data, &[], 2).expect("rows");
             vec![b"ok".to_vec(), encode(&options, &columns, &batches).concat()]
         };
+        // Hints that PostgreSQL does not have are tested separately.
+        if expected.len() == 4 && expected[2].is_empty() {
+            given[2].clear();
+        }
         if given != expected {
             let (expected, given) = (readable(&expected), readable(&given));
             wrong.push(format!("{}\n  PostgreSQL {expected:?}\n  ours       {given:?}", case[..4].join(" | ")));
@@ -225,7 +229,7 @@ fn options_that_do_not_fit_together_are_refused() {
     assert_eq!(chosen.check_columns(&["a", "b"]).expect_err("z").sqlstate, "42P10");
     assert_eq!(
         options("format csv, header off, freeze on, encoding 'UTF-8'", In),
-        Ok(CopyOptions::of_format(CopyFormat::Csv))
+        Ok(CopyOptions { encoding: Some(Encoding::Utf8), ..CopyOptions::of_format(CopyFormat::Csv) })
     );
 }
 

@@ -1,11 +1,13 @@
-//! Our formats against PostgreSQL's: every case of values.tsv and copy.tsv, which a real server answered, and random data.
+//! Compares our formats with PostgreSQL's. The cases in values.tsv and copy.tsv have the answers of a real server.
+//! There are also tests with random data.
 
 mod arrays;
 mod copy;
+mod hints;
 mod random;
 mod values;
 
-/// A field of the recorded files as bytes: `\n`, `\r`, `\t`, `\\` and `\xHH` stand for single ones.
+/// A field of the recorded files as bytes. `\n`, `\r`, `\t`, `\\` and `\xHH` stand for single bytes.
 fn unescape(field: &str) -> Vec<u8> {
     let mut bytes = Vec::new();
     let mut rest = field;
@@ -33,7 +35,7 @@ fn text(field: &str) -> String {
     String::from_utf8(unescape(field)).expect("recorded text is UTF-8")
 }
 
-/// The cases of a recorded file, as fields.
+/// The cases of a recorded file, split into fields.
 fn cases(file: &'static str) -> impl Iterator<Item = Vec<&'static str>> {
     file.lines().filter(|line| !line.starts_with('#')).map(|line| line.split('\t').collect())
 }

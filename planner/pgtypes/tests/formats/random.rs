@@ -1,4 +1,4 @@
-//! Random values survive the trip through text and binary; random bytes never panic.
+//! Random values are unchanged after writing and reading them in both forms, and random bytes never cause a panic.
 
 #![expect(clippy::result_large_err, reason = "an error of a test is made once")]
 
@@ -6,13 +6,16 @@ use std::sync::Arc;
 
 use arrow::array::{
     Array, ArrayRef, BinaryArray, Date32Array, Decimal128Array, Float32Array, Float64Array, Int64Array,
-    IntervalMonthDayNanoArray, ListArray, StringArray, Time64MicrosecondArray, TimestampMicrosecondArray,
+    IntervalMonthDayNanoArray, LargeBinaryArray, ListArray, StringArray, Time64MicrosecondArray,
+    TimestampMicrosecondArray,
 };
 use arrow::datatypes::{Float64Type, IntervalMonthDayNano};
 use bytes::BytesMut;
 use meridian_pgtypes::copy::{CopyDecoder, CopyFormat, CopyHeader, CopyOptions};
 use meridian_pgtypes::{ColumnBuilder, ColumnWriter, DataRowWriter, Encoder, Format, TimeZone};
 use meridian_proto::SqlType;
+use meridian_proto::numeric::{Decimal, Natural, Numeric, encode};
+use meridian_proto::types::NUMERIC_UNLIMITED;
 use rand::rngs::StdRng;
 use rand::{Rng, RngCore, SeedableRng};
 
@@ -43,7 +46,7 @@ fn check_round_trip(sql_type: &SqlType, array: &ArrayRef, format: &Format) {
     assert_eq!(&binaries.finish(), array, "binary form of {sql_type}");
 }
 
-/// DataRow messages hold the fields that the encoder writes one by one, also where a row has many.
+/// Checks that DataRow messages have the same fields as the encoder writes one by one, even with many columns.
 fn check_data_rows(sql_type: &SqlType, array: &ArrayRef, format: &Format) {
     const COLUMNS: usize = 60;
     let encoder = || Encoder::new(sql_type, array, format);
@@ -100,9 +103,18 @@ fn random_values_survive_text_and_binary() {
         let array = Decimal128Array::from(values).with_precision_and_scale(limits.0, limits.1).expect("in range");
         check_round_trip(&SqlType::Numeric(Some(limits)), &(Arc::new(array.clone()) as ArrayRef), &utc);
         if limits == (38, 16) {
-            check_round_trip(&SqlType::Numeric(None), &(Arc::new(array) as ArrayRef), &utc);
+            check_round_trip(&SqlType::Numeric(Some(NUMERIC_UNLIMITED)), &(Arc::new(array) as ArrayRef), &utc);
         }
     }
+    let unlimited = make(random, |r| {
+        let digits: Vec<u8> = (0..r.random_range(0..80)).map(|_| r.random_range(0..10)).collect();
+        let mut bytes = Vec::new();
+        let value = Decimal::new(r.random(), Natural::of_digits(&digits), r.random_range(0..90));
+        encode(&Numeric::Finite(value), &mut bytes);
+        bytes
+    });
+    let unlimited: LargeBinaryArray = unlimited.iter().map(Option::as_deref).collect();
+    check_round_trip(&SqlType::Numeric(None), &(Arc::new(unlimited) as ArrayRef), &utc);
     let texts = make(random, |r| (0..r.random_range(1..9)).map(|_| random_text(r)).collect::<String>());
     check_round_trip(&SqlType::Text, &(Arc::new(StringArray::from(texts)) as ArrayRef), &utc);
     let bytes: Vec<Vec<u8>> = (0..ROWS).map(|place| (0..place % 40).map(|_| random.random()).collect()).collect();
@@ -187,7 +199,7 @@ fn all_types() -> Vec<SqlType> {
     scalars.iter().cloned().chain(arrays).collect()
 }
 
-/// Bytes that look like values: pieces of literals joined at random.
+/// Bytes that resemble values: parts of literals in random order.
 fn almost_a_value(random: &mut StdRng) -> Vec<u8> {
     const PIECES: [&[u8]; 44] = [
         b"1",
@@ -262,7 +274,7 @@ fn random_bytes_are_values_or_errors() {
     }
 }
 
-/// What was accepted can be written and read again.
+/// Checks that an accepted value can be written and read again.
 fn check_round_trip_of_any(sql_type: &SqlType, array: &ArrayRef, format: &Format) {
     let encoder = Encoder::new(sql_type, array, format);
     let mut out = BytesMut::new();

@@ -1,13 +1,16 @@
-//! Single values, text and binary, in and out.
+//! Reads and writes single values in text and binary form.
 
 use arrow::array::Array;
 use bytes::BytesMut;
-use meridian_pgtypes::{ByteaOutput, Encoder, Format, TimeZone, ValueError, from_binary, from_text, to_text};
+use meridian_pgtypes::{
+    ByteaOutput, DateStyle, Encoder, Format, TimeZone, ValueError, from_binary, from_text, to_text,
+};
 use meridian_proto::SqlType;
+use meridian_proto::types::NUMERIC_UNLIMITED;
 
 use crate::{cases, text, unescape};
 
-/// Where we differ from PostgreSQL, and why.
+/// Known differences from PostgreSQL, with their reasons.
 fn is_known_difference(sql_type: &str, literal: &str) -> Option<&'static str> {
     match (sql_type, literal) {
         ("integer[]", "[2:4]={1,2,3}" | "[2:3]={1,2,3}") | ("text[]", "[0:1]={a,b}") => {
@@ -35,7 +38,7 @@ fn check(sql_type: &str, zone: &str, literal: &[u8]) -> Vec<String> {
     Encoder::new(&sql_type, &array, &format).binary(0, &mut binary);
     let again = from_text(&sql_type, printed.as_bytes(), &format).expect("our own text is read");
     if printed == "NaN" {
-        // The text does not have a NaN's sign.
+        // The text form of NaN has no sign.
         assert_eq!(to_text(&sql_type, &again, 0, &format).as_deref(), Some("NaN"), "text NaN of {sql_type}");
     } else {
         assert_eq!(again.to_data(), array.to_data(), "text {printed} of {sql_type}");
@@ -80,8 +83,8 @@ fn printed(sql_type: &SqlType, literal: &str, format: &Format) -> String {
 }
 
 #[test]
-fn an_unlimited_numeric_shows_no_zeros_at_its_end_and_refuses_what_it_cannot_hold() {
-    let format = Format::default();
+fn an_older_numeric_without_limits_shows_no_zeros_at_its_end_and_refuses_what_it_cannot_hold() {
+    let (format, older) = (Format::default(), SqlType::Numeric(Some(NUMERIC_UNLIMITED)));
     for (literal, expected) in [
         ("1.50", "1.5"),
         ("1.00", "1"),
@@ -93,14 +96,42 @@ fn an_unlimited_numeric_shows_no_zeros_at_its_end_and_refuses_what_it_cannot_hol
         ("12e3", "12000"),
         ("12e-3", "0.012"),
     ] {
-        assert_eq!(printed(&SqlType::Numeric(None), literal, &format), expected);
+        assert_eq!(printed(&older, literal, &format), expected);
     }
     for literal in
         ["0.00000000000000001", "1.00000000000000001", "10000000000000000000000", "1e22", "1e-17", "NaN", "inf"]
     {
-        let error = from_text(&SqlType::Numeric(None), literal.as_bytes(), &format).expect_err(literal);
+        let error = from_text(&older, literal.as_bytes(), &format).expect_err(literal);
         assert_eq!((error.sqlstate, error.message.as_str()), ("22003", "numeric field overflow"), "{literal}");
         assert!(error.detail.is_some());
+    }
+}
+
+#[test]
+fn a_numeric_without_limits_holds_what_was_written() {
+    let format = Format::default();
+    for (literal, expected) in [
+        ("1.50", "1.50"),
+        ("-0.0", "0.0"),
+        ("0.30000000000000004", "0.30000000000000004"),
+        ("12e3", "12000"),
+        ("1.5e-3", "0.0015"),
+        ("nan", "NaN"),
+        ("-inf", "-Infinity"),
+    ] {
+        let read = from_text(&SqlType::Numeric(None), literal.as_bytes(), &format).expect(literal);
+        assert_eq!(to_text(&SqlType::Numeric(None), &read, 0, &format).as_deref(), Some(expected));
+        let mut binary = BytesMut::new();
+        Encoder::new(&SqlType::Numeric(None), &read, &format).binary(0, &mut binary);
+        assert_eq!(
+            from_binary(&SqlType::Numeric(None), &binary).expect(literal).to_data(),
+            read.to_data(),
+            "{literal}"
+        );
+    }
+    for (literal, state) in [("1e131073", "22003"), ("1e-16384", "22003"), ("1,5", "22P02"), ("-nan", "22P02")] {
+        let refused = from_text(&SqlType::Numeric(None), literal.as_bytes(), &format).expect_err(literal);
+        assert_eq!(refused.sqlstate, state, "{literal}");
     }
 }
 
@@ -179,4 +210,58 @@ fn deep_json_is_refused() {
     assert_eq!(error.sqlstate, "54001");
     let fair = format!("{}1{}", "[".repeat(400), "]".repeat(400));
     assert_eq!(printed(&SqlType::Jsonb, &fair, &Format::default()), fair);
+}
+
+#[test]
+fn dates_have_the_form_and_order_of_the_datestyle() {
+    let check = |style: &str, zone: &str, expected: [&str; 3]| {
+        let date_style = DateStyle::parse(style, DateStyle::default(), DateStyle::default()).expect("style");
+        let format = Format { date_style, time_zone: TimeZone::parse(zone).expect("zone"), ..Format::default() };
+        let given = [
+            printed(&SqlType::Timestamptz, "2024-12-31 23:59:00.5+00", &format),
+            printed(&SqlType::Timestamp, "0044-03-15 00:00 BC", &format),
+            printed(&SqlType::Date, "2024-12-31", &format),
+        ];
+        assert_eq!(given, expected, "{style}");
+        // Years are written last in every style, even if they are read first. IST is the abbreviation of several zones.
+        let types = [SqlType::Timestamptz, SqlType::Timestamp, SqlType::Date];
+        for (sql_type, text) in types.iter().zip(&given).filter(|_| style != "SQL, YMD") {
+            assert_eq!(printed(sql_type, text, &format), *text, "our own text in {style}");
+        }
+    };
+    check("SQL, DMY", "UTC", ["31/12/2024 23:59:00.5 UTC", "15/03/0044 00:00:00 BC", "31/12/2024"]);
+    check("SQL, YMD", "Asia/Kolkata", ["01/01/2025 05:29:00.5 IST", "03/15/0044 00:00:00 BC", "12/31/2024"]);
+    check(
+        "Postgres, DMY",
+        "Asia/Dubai",
+        ["Wed 01 Jan 03:59:00.5 2025 +04", "Fri 15 Mar 00:00:00 0044 BC", "31-12-2024"],
+    );
+    check("Postgres", "Europe/Berlin", ["Wed Jan 01 00:59:00.5 2025 CET", "Fri Mar 15 00:00:00 0044 BC", "12-31-2024"]);
+    check("German", "2", ["01.01.2025 01:59:00.5 +02", "15.03.0044 00:00:00 BC", "31.12.2024"]);
+}
+
+#[test]
+fn numbers_of_a_date_are_read_in_the_order_of_the_datestyle() {
+    let read = |order: &str, literal: &str| {
+        let date_style = DateStyle::parse(order, DateStyle::default(), DateStyle::default()).expect("order");
+        let read = from_text(&SqlType::Date, literal.as_bytes(), &Format { date_style, ..Format::default() });
+        read.map(|array| to_text(&SqlType::Date, &array, 0, &Format::default())).map_err(|error| error.hint)
+    };
+    let hint = Err(Some("Perhaps you need a different \"datestyle\" setting.".to_owned()));
+    for (order, literal, expected) in [
+        ("DMY", "1/2/2024", "2024-02-01"),
+        ("DMY", "13/2/24", "2024-02-13"),
+        ("DMY", "2024-02-03", "2024-02-03"),
+        ("DMY", "03-Feb-24", "2024-02-03"),
+        ("MDY", "1/2/2024", "2024-01-02"),
+        ("YMD", "24/2/3", "2024-02-03"),
+        ("YMD", "3 feb 2024", "2024-02-03"),
+        ("YMD", "24-Feb-03", "2024-02-03"),
+    ] {
+        assert_eq!(read(order, literal), Ok(Some(expected.to_owned())), "{order} {literal}");
+    }
+    assert_eq!(
+        (read("DMY", "3/13/2024"), read("MDY", "13/3/2024"), read("YMD", "3/13/2024")),
+        (hint.clone(), hint.clone(), hint)
+    );
 }
