@@ -1,4 +1,4 @@
-//! What all sessions of one access node share.
+//! State that all sessions of an access node share.
 
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
@@ -13,49 +13,58 @@ use meridian_client::cluster::{Cluster, Transactions};
 use meridian_fragment::OperatorPool;
 use meridian_hyperfunctions::made::set_bytes_max;
 use meridian_proto::NodeId;
+use meridian_proto::catalog::{Node, NodeRole};
 use tokio::sync::Semaphore;
 
+use crate::activity::Activity;
+use crate::advisory::AdvisoryLocks;
 use crate::error::SqlError;
+use crate::exec::gap_fill::Planner;
 use crate::exec::heavy::HeavyThreads;
 use crate::exec::texts::{TEXT_BATCH_ROWS, TURN_BYTES, Texts};
 use crate::plan_cache::PlanCache;
+use crate::sequences::Sequences;
 use crate::sql::plan::base_state;
 
-/// The most that texts which functions make may take of the memory of statements.
+/// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
+/// this.
 const MADE_BYTES_MAX: usize = 128 << 20;
 
-/// What an operator that can spill gets whatever others hold: some batches of 1024 rows of 2 KB, of which a merge of spilled
-/// runs has two each.
+/// Memory that every operator that can spill gets, whatever others use. It suffices for a few batches of 1024 rows of 2
+/// KB; a merge of spilled runs needs two for each run.
 const OPERATOR_BYTES_MIN: usize = 8 << 20;
 
-/// Operators that hold the most, which the error of one that gets no memory names.
+/// Number of operators that the error for exhausted memory names, beginning with the largest.
 const CONSUMERS_NAMED: NonZeroUsize = NonZeroUsize::new(5).unwrap();
 
-/// What all statements of a gateway may take together.
+/// Limits for all statements of a gateway together.
 #[derive(Clone, Debug)]
 pub struct StatementResources {
     pub memory_bytes: usize,
-    /// Folder for what does not fit into memory, empty at the start.
+    /// Folder for spilled data; empty at the start.
     pub temporary_files: PathBuf,
     pub temporary_bytes_max: u64,
 }
 
-/// One per access node.
+/// State of an access node's gateway.
 pub struct GatewayContext {
     pub cluster: Cluster,
     pub transactions: Transactions,
     pub node: NodeId,
     pub runtime: Arc<RuntimeEnv>,
-    /// Functions, options and rules that every statement starts from.
+    /// Functions, options and rules that all statements start with.
     pub(crate) base: SessionState,
-    /// What plans are executed with.
+    /// Context for the execution of plans.
     tasks: Arc<TaskContext>,
-    /// For plans that hold texts.
+    /// Context for plans that store texts, with smaller batches.
     text_tasks: Arc<TaskContext>,
-    /// Of statements that hold long texts.
+    /// Turns for statements that store long texts.
     pub(crate) turns: Arc<Semaphore>,
     pub(crate) heavy: HeavyThreads,
     pub(crate) plans: Arc<PlanCache>,
+    pub(crate) locks: Arc<AdvisoryLocks>,
+    pub(crate) sequences: Arc<Sequences>,
+    pub(crate) activity: Arc<Activity>,
     queries: AtomicU64,
 }
 
@@ -77,12 +86,16 @@ impl GatewayContext {
             )
             .build_arc()?;
         set_bytes_max((memory_bytes / 4).min(MADE_BYTES_MAX));
-        let base = base_state(Arc::clone(&runtime));
+        let base = base_state(Arc::clone(&runtime), Arc::new(Planner));
         let tasks = base.task_ctx();
         let small = tasks.session_config().clone().with_batch_size(TEXT_BATCH_ROWS);
         let text_tasks = Arc::new(TaskContext::from(&base).with_session_config(small));
         let heavy = HeavyThreads::start()
             .map_err(|error| SqlError::new("53000", format!("could not start the threads of queries: {error}")))?;
+        let sequences = Arc::new(Sequences::new(cluster.clone()));
+        let catalog = cluster.catalog.clone();
+        let is_access = |node: &&Arc<Node>| node.role == NodeRole::Access;
+        let access_nodes = move || catalog.current().nodes().filter(is_access).count();
         Ok(Arc::new(Self {
             cluster,
             transactions,
@@ -94,16 +107,19 @@ impl GatewayContext {
             turns: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
             heavy,
             plans: Arc::default(),
+            locks: Arc::new(AdvisoryLocks::new(access_nodes)),
+            sequences,
+            activity: Arc::default(),
             queries: AtomicU64::new(1),
         }))
     }
 
-    /// What a plan is executed with that holds such texts.
+    /// The execution context for a plan that stores such texts.
     pub(crate) fn tasks_for(&self, texts: Texts) -> Arc<TaskContext> {
         Arc::clone(if texts == Texts::None { &self.tasks } else { &self.text_tasks })
     }
 
-    /// A number for the next statement, for logs of all nodes.
+    /// The next statement's number, which identifies it in the logs of all nodes.
     pub(crate) fn next_query(&self) -> u64 {
         self.queries.fetch_add(1, Ordering::Relaxed)
     }

@@ -1,11 +1,12 @@
-//! What a client is told when a statement fails: PostgreSQL's error fields.
+//! Errors of statements with PostgreSQL's fields, as clients receive them.
 
 use meridian_proto::Refusal;
+use meridian_proto::catalog::Table;
 
-/// An error response in the making. Fields as in PostgreSQL's "Error and Notice Message Fields".
+/// An error response. The fields are those of PostgreSQL's "Error and Notice Message Fields".
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SqlError {
-    /// Five characters.
+    /// SQLSTATE, five characters.
     pub sqlstate: String,
     pub message: String,
     pub detail: Option<String>,
@@ -14,6 +15,17 @@ pub struct SqlError {
     pub position: Option<usize>,
     /// PostgreSQL's CONTEXT, e.g. `COPY t, line 3, column v: "x"`.
     pub context: Option<String>,
+    /// Table, column and constraint of a violated constraint.
+    pub about: Option<Box<About>>,
+}
+
+/// Names that PostgreSQL's protocol sends as separate fields, and drivers offer as such.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct About {
+    pub schema: String,
+    pub table: String,
+    pub column: Option<String>,
+    pub constraint: Option<String>,
 }
 
 impl SqlError {
@@ -26,7 +38,26 @@ impl SqlError {
             hint: None,
             position: None,
             context: None,
+            about: None,
         }
+    }
+
+    /// Adds the table, and the constraint if it has a name.
+    #[must_use]
+    pub fn about(mut self, table: &Table, constraint: Option<&str>) -> Self {
+        let constraint = constraint.map(str::to_owned);
+        let (schema, name) = (table.namespace.clone(), table.name.clone());
+        self.about = Some(Box::new(About { schema, table: name, column: None, constraint }));
+        self
+    }
+
+    #[must_use]
+    pub fn about_column(mut self, table: &Table, column: &str) -> Self {
+        self = self.about(table, None);
+        if let Some(about) = &mut self.about {
+            about.column = Some(column.to_owned());
+        }
+        self
     }
 
     #[must_use]
@@ -53,7 +84,7 @@ impl SqlError {
         self
     }
 
-    /// 0A000: PostgreSQL has it, we do not (yet).
+    /// Error 0A000 for features of PostgreSQL that we do not support.
     #[must_use]
     pub fn unsupported(what: impl Into<String>) -> Self {
         Self::new("0A000", what)
@@ -79,7 +110,7 @@ impl From<Refusal> for SqlError {
     }
 }
 
-/// What the client, or the operator, may do about it.
+/// Advice for the client or the operator.
 fn hint_of(refusal: Refusal) -> Option<String> {
     let hint = match refusal {
         Refusal::Catalog { hint, .. } => return hint,

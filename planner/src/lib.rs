@@ -1,12 +1,20 @@
-//! The planner: what a client's SQL becomes. A door (`gateway`) hands statement texts and parameters to a [`Session`];
-//! the session parses them (`sql`), plans them with DataFusion over a catalog view (`sql`), cuts the plan into fragments
-//! that run on data nodes and a rest that runs here (`exec`), and answers with an [`Outcome`]. It never opens a data file.
+//! The planner executes clients' SQL. A door (`gateway`) passes statement texts and parameters to a [`Session`]. The
+//! session parses them and plans them with DataFusion over a catalog view (`sql`). It splits the plan into fragments
+//! that run on data nodes, and a rest that runs here (`exec`). The result is an [`Outcome`]. The planner never opens a
+//! data file.
 //!
 //! Modules in order; each uses those above it.
 
 pub mod error;
 pub mod outcome;
+mod panics;
 pub mod settings;
+
+mod activity;
+mod advisory;
+mod password;
+mod schedule;
+mod sequences;
 
 pub mod sql;
 

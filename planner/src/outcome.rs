@@ -1,4 +1,4 @@
-//! What a session answers to one statement; each door turns it into its own messages.
+//! Results of a session's statements. Each door of the gateway converts them to its own messages.
 
 use std::pin::Pin;
 use std::sync::{Arc, Mutex};
@@ -11,51 +11,68 @@ use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
 
 use crate::error::SqlError;
+use crate::sql::catalog_types::CatalogType;
 
-/// Batches of a result. Dropping it cancels the statement everywhere.
+/// The batches of a result. Dropping the stream cancels the statement on all nodes.
 pub type RowStream = Pin<Box<dyn Stream<Item = Result<RecordBatch, SqlError>> + Send>>;
 
-/// A column of a result as a client sees it.
+/// A column of a result, as clients see it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OutputColumn {
     pub name: String,
     pub sql_type: SqlType,
-    /// PostgreSQL's type modifier: -1 where the digits are only those that an expression happens to have.
+    /// Type of a column whose type exists only in catalogs. `sql_type` is then the type in which its values are stored.
+    pub catalog_type: Option<CatalogType>,
+    /// PostgreSQL's type modifier. -1 if the number of digits is not declared, but follows from an expression.
     pub typmod: i32,
-    /// OID of the table and attnum, where the column is a table's column unchanged; else 0, 0.
+    /// OID and attnum of the table's column that this column returns unchanged; 0 and 0 for expressions.
     pub table_oid: u32,
     pub attnum: i16,
 }
 
-/// The answer to one statement.
+impl OutputColumn {
+    /// The type's `pg_type.oid`.
+    #[must_use]
+    pub fn type_oid(&self) -> u32 {
+        self.catalog_type.map_or_else(|| self.sql_type.oid(), CatalogType::oid)
+    }
+
+    /// The type's `pg_type.typlen`.
+    #[must_use]
+    pub fn type_length(&self) -> i16 {
+        self.catalog_type.map_or_else(|| self.sql_type.typlen(), CatalogType::typlen)
+    }
+}
+
+/// The result of one statement.
 pub enum Outcome {
-    /// Rows; the tag's count is put behind `tag` (`SELECT` -> `SELECT 5`).
+    /// Rows. The door appends their number to `tag`: `SELECT` becomes `SELECT 5`.
     Rows { columns: Vec<OutputColumn>, schema: SchemaRef, rows: RowStream, tag: &'static str },
-    /// No rows: the whole command tag (`CREATE TABLE`, `INSERT 0 3`, `BEGIN`).
+    /// No rows. `tag` is the complete command tag, such as `CREATE TABLE`, `INSERT 0 3` or `BEGIN`.
     Done { tag: String },
-    /// The client is to send COPY data; the door decodes it and hands batches to `Session::copy_batch`.
+    /// A request for COPY data from the client. The door decodes it, and passes batches to `Session::copy_batch`.
     CopyIn(CopyIn),
-    /// Rows as COPY data; tag `COPY n`.
+    /// Rows as COPY data. The tag is `COPY n`.
     CopyOut { options: CopyOptions, columns: Vec<OutputColumn>, rows: RowStream },
     /// An empty query string.
     Empty,
 }
 
-/// A COPY FROM STDIN that has begun.
+/// A COPY FROM STDIN that has started.
 pub struct CopyIn {
     /// Name of the table, for error contexts.
     pub table: String,
     pub options: CopyOptions,
     /// Names and types of the columns that the client sends, in its order.
     pub columns: Vec<(String, SqlType)>,
-    /// Of their types.
+    /// Type modifiers of these columns.
     pub modifiers: Vec<Option<Modifier>>,
 }
 
 /// Notices of one session, shared with the functions of its statements.
 pub type Notices = Arc<Mutex<Vec<Notice>>>;
 
-/// A NOTICE or WARNING that goes out before the answer.
+/// A NOTICE or WARNING, which is sent before the result.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Notice {
     /// `NOTICE`, `WARNING`.
@@ -63,4 +80,21 @@ pub struct Notice {
     pub sqlstate: String,
     pub message: String,
     pub hint: Option<String>,
+}
+
+/// A text within a record, quoted as by `record_out`.
+pub(crate) fn record_field(text: &str) -> String {
+    let plain = !text.is_empty() && !text.contains(|c: char| "\"\\(),".contains(c) || c.is_whitespace());
+    if plain { text.to_owned() } else { format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\"")) }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_are_quoted_where_they_must_be() {
+        assert_eq!(record_field("conditions"), "conditions");
+        assert_eq!(record_field("a b\"c"), "\"a b\"\"c\"");
+    }
 }

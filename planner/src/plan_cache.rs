@@ -1,9 +1,9 @@
-//! Plans that are kept from one statement to the next. A dashboard asks the same again and again with other times and
-//! hosts; of that a gateway keeps the plan with holes in it ([`Template`]) and fills them.
+//! Caches plans between statements. A dashboard repeats the same queries with other times and hosts. A gateway caches
+//! their plans with holes ([`Template`]), and fills those for each statement.
 //!
-//! It is found by the shape of the text, by the constants that are not holes, and by what of the session planning looks at.
-//! Whether it still holds is decided by the tables that it reads, in the statement's own view of the catalog. Whatever does
-//! not go well on this way is no error: the statement is planned as if nothing had been kept.
+//! A plan is found by the shape of the text, by the constants that are not holes, and by the session's settings that
+//! affect planning. It is valid as long as the tables that it reads are unchanged in the statement's own catalog view.
+//! A failure within the cache is not an error: the statement is then planned without it.
 
 mod template;
 
@@ -27,20 +27,21 @@ use crate::sql::cut::Cut;
 use crate::sql::environment::Environment;
 use crate::sql::holes::Number;
 
-/// Shapes of queries that are kept.
+/// Maximum number of cached shapes.
 const SHAPES_MAX: usize = 500;
-/// Plans of one shape: other settings, other constants that are not holes.
+/// Maximum number of plans for one shape. They differ by settings, or by constants that are not holes.
 const TEMPLATES_PER_SHAPE_MAX: usize = 20;
-/// Of all plans, as [`Template::size_bytes`] estimates them, and of what they are found by.
+/// Maximum size of all plans and their keys. [`Template::size_bytes`] estimates the size of a plan.
 const BYTES_MAX: usize = 64 << 20;
-/// What tells plans of one shape apart; a statement with larger constants or parameters is planned each time.
+/// Maximum size of the key that distinguishes plans of one shape. A statement with larger constants or parameters is
+/// planned each time.
 const KEY_BYTES_MAX: usize = 16 << 10;
-/// Texts that were seen once; 8 bytes each, twice.
+/// Maximum number of remembered texts that occurred once. Each takes 8 bytes in two collections.
 const SEEN_MAX: usize = 4096;
-/// After so many plans of a shape that could not be kept, no more are tried.
+/// Number of failures after which no more plans of a shape are cached.
 const FAILURES_MAX: u8 = 3;
 
-/// One per gateway.
+/// The plan cache of a gateway.
 #[derive(Default)]
 pub struct PlanCache {
     state: RwLock<State>,
@@ -57,13 +58,13 @@ struct State {
     seen: Seen,
 }
 
-/// A shape that was met more than once.
+/// A shape that has occurred more than once.
 #[derive(Default)]
 struct Known {
-    /// `None`: it was never planned with holes.
+    /// Holes of the shape; `None` if it was never planned with holes.
     shape: Option<Arc<Shape>>,
     templates: HashMap<Box<[u8]>, Kept>,
-    /// Of prepared statements. They go with the shape.
+    /// Descriptions of prepared statements. They are evicted with the shape.
     descriptions: HashMap<Box<[u8]>, Arc<Description>>,
     failures: u8,
     used: AtomicU64,
@@ -74,14 +75,14 @@ struct Kept {
     used: AtomicU64,
 }
 
-/// Remembers the newest hashes.
+/// The most recent hashes of statements.
 #[derive(Default)]
 struct Seen {
     set: HashSet<u64>,
     order: VecDeque<u64>,
 }
 
-/// What a client is told of a prepared statement.
+/// The types that a client is told for a prepared statement.
 #[derive(Clone, Debug)]
 pub(crate) struct Description {
     pub tables: Tables,
@@ -89,27 +90,27 @@ pub(crate) struct Description {
     pub columns: Vec<OutputColumn>,
 }
 
-/// What the cache knows about a statement.
+/// The result of a lookup.
 pub(crate) enum Lookup {
     Kept(Arc<Template>),
-    /// It comes again and again, but there is no plan of it that holds.
+    /// The statement recurs, but has no valid plan yet. It should get one.
     Worth,
     New,
 }
 
-/// What the cache did since the gateway started, and what it holds.
+/// Statistics since the gateway started, and the current size.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PlanCacheFigures {
-    /// Statements that used a kept plan.
+    /// Number of statements that used a cached plan.
     pub hits: u64,
-    /// Statements that could have, had there been one.
+    /// Number of cacheable statements without a cached plan.
     pub misses: u64,
     pub templates: u64,
     pub bytes: u64,
 }
 
 impl PlanCache {
-    /// Whether there are plans of this shape, so that its tree need not be read.
+    /// Whether there are plans of this shape. If so, the text need not be parsed.
     pub(crate) fn has_plans_of(&self, cut: &Cut) -> bool {
         self.read().shapes.get(cut.shape()).is_some_and(|known| !known.templates.is_empty())
     }
@@ -148,13 +149,13 @@ impl PlanCache {
         self.see(asked.cut.shape().as_bytes(), &key)
     }
 
-    /// The first time is remembered; a second one is worth a plan that is kept.
+    /// Remembers a statement's first occurrence. From the second one on, its plan is worth caching.
     fn see(&self, shape: &[u8], key: &[u8]) -> Lookup {
         let hash = self.hasher.hash_one((shape, key));
         if self.write().seen.insert(hash) { Lookup::New } else { Lookup::Worth }
     }
 
-    /// Keeps a plan in place of what there was of it.
+    /// Caches a plan, and replaces an older one with the same key.
     pub(crate) fn keep(&self, asked: &Asked, shape: Shape, template: &Arc<Template>) {
         let Some(key) = key_of_values(&shape, asked) else { return };
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
@@ -171,7 +172,7 @@ impl PlanCache {
         });
     }
 
-    /// What a prepared statement with these declared types of parameters was told to be.
+    /// The cached description of a prepared statement with these declared types of parameters.
     pub(crate) fn find_description(
         &self,
         cut: &Cut,
@@ -186,7 +187,7 @@ impl PlanCache {
         found.tables.hold(catalog).then(|| Arc::clone(found))
     }
 
-    /// Keeps it if its shape is known.
+    /// Caches a description if its shape is cached.
     pub(crate) fn keep_description(
         &self,
         cut: &Cut,
@@ -208,7 +209,7 @@ impl PlanCache {
         });
     }
 
-    /// A plan could not be made or filled, while the statement itself was planned well.
+    /// Notes that a plan could not be created or filled, although the statement itself could be planned.
     pub(crate) fn note_failure(&self, asked: &Asked) {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
         self.write().change(asked.cut.shape(), now, |known| {
@@ -237,7 +238,7 @@ impl PlanCache {
 }
 
 impl State {
-    /// Changes what is known of a shape, and lets go what was not used for longest until all bounds hold.
+    /// Changes the entry of a shape. Then evicts the least recently used shapes until all limits hold.
     fn change(&mut self, shape: &str, now: u64, change: impl FnOnce(&mut Known)) {
         let mut known = self.remove(shape).unwrap_or_default();
         change(&mut known);
@@ -274,7 +275,7 @@ impl Known {
 }
 
 impl Description {
-    /// Estimated.
+    /// Estimated size.
     fn size_bytes(&self) -> usize {
         let names: usize = self.columns.iter().map(|column| column.name.len()).sum();
         size_of::<Self>() + names + size_of_val(&self.columns[..]) + size_of_val(&self.parameters[..])
@@ -282,7 +283,7 @@ impl Description {
 }
 
 impl Seen {
-    /// Whether it is new.
+    /// Adds a hash. Returns whether it is new.
     fn insert(&mut self, hash: u64) -> bool {
         if !self.set.insert(hash) {
             return false;
@@ -297,14 +298,14 @@ impl Seen {
     }
 }
 
-/// What decides, beside the shape, which plan a statement has. `None`: one that is not kept.
+/// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
 fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
     let mut key = key_of_constants(shape, asked.cut, asked.environment, asked.catalog)?;
     for (index, parameter) in asked.parameters.iter().enumerate() {
         if !shape.is_open_parameter(index) {
             push_value(&mut key, parameter)?;
         } else if parameter.is_null() {
-            // NULL is planned by its value.
+            // The plan depends on whether a value is NULL.
             return None;
         } else {
             push_text(&mut key, &parameter.data_type().to_string());
@@ -313,7 +314,7 @@ fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
     (key.len() <= KEY_BYTES_MAX).then_some(key)
 }
 
-/// The same of what it is told to be, while its parameters have no values.
+/// The key of a prepared statement's description, with declared types instead of parameter values.
 fn key_of_types(
     shape: &Shape,
     cut: &Cut,
@@ -337,6 +338,7 @@ fn key_of_constants(
     let mut key = Vec::with_capacity(64);
     let format = &environment.format;
     push_text(&mut key, format.time_zone.name());
+    key.extend([format.date_style.form as u8, format.date_style.order as u8]);
     key.extend(format.extra_float_digits.to_le_bytes());
     let flags = [format.bytea_output == ByteaOutput::Hex, catalog.searches_public, catalog.leaves];
     key.extend(flags.map(u8::from));
@@ -354,11 +356,12 @@ fn key_of_constants(
     Some(key)
 }
 
-/// `None`: a value that its text does not tell.
+/// Appends a value to a key. `None` if a text does not identify the value.
 fn push_value(key: &mut Vec<u8>, value: &ScalarValue) -> Option<()> {
     push_text(key, &value.data_type().to_string());
     match value {
-        // In the text of a list NULL is nothing, and an element may read as two.
+        // Elements are appended one by one. A list's text does not distinguish NULL from an empty element, or one
+        // element with a comma from two.
         ScalarValue::List(list) if list.is_valid(0) => {
             let elements = list.value(0);
             key.push(1);

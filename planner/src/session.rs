@@ -1,41 +1,63 @@
-//! What one connection owns: settings, prepared statements, the open transaction. Every door drives its statements
-//! through one of these, one at a time.
+//! State of one connection: settings, prepared statements, the open transaction. Every door of the gateway executes its
+//! statements through a session, one at a time.
 //!
 //! Modules in order; each uses those above it.
 
 mod transaction;
 
+mod savepoints;
+
 mod statement;
 
 mod query;
+
+mod checks;
+mod constraints;
+mod copy_condition;
 mod rows;
+
+mod keeper;
+mod locking;
 mod write;
 
 mod alter;
+mod change;
+mod change_table;
 mod copy;
+mod cursors;
 mod ddl;
+mod dimensions;
+mod objects;
 mod parameter;
+mod roles;
 
 use std::collections::HashMap;
+use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use datafusion::scalar::ScalarValue;
-use meridian_pgtypes::Format;
-use meridian_proto::SqlType;
+use meridian_pgtypes::{Encoding, Format};
+use meridian_proto::{CatalogVersion, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use self::copy::CopyState;
+use self::cursors::Cursors;
 use self::transaction::Open;
+pub(crate) use self::transaction::meta_deadline;
+use crate::activity::Present;
 use crate::context::GatewayContext;
 use crate::error::SqlError;
+use crate::exec::access::Actor;
 use crate::outcome::{Notice, Notices, Outcome, OutputColumn};
+use crate::panics::caught;
 use crate::settings::Settings;
 use crate::sql::cut::Cut;
+use crate::sql::functions::session::clock_us;
 use crate::sql::parse::parse;
 use crate::sql::statement::{Query, Statement};
 
-/// PostgreSQL's transaction status, as ReadyForQuery tells it.
+/// Transaction status, as PostgreSQL's message ReadyForQuery reports it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TransactionStatus {
     /// `I`
@@ -46,13 +68,13 @@ pub enum TransactionStatus {
     Failed,
 }
 
-/// A statement that was analysed. It is planned again when it is executed, by the catalog of that moment.
+/// A statement after analysis. It is planned again for each execution, since the catalog may have changed.
 #[derive(Clone)]
 pub struct Prepared {
     pub statement: Statement,
     /// Types of `$1`, `$2`, ...
     pub parameters: Vec<SqlType>,
-    /// `None`: it returns no rows.
+    /// Columns of the result; `None` if the statement returns no rows.
     pub columns: Option<Vec<OutputColumn>>,
 }
 
@@ -61,15 +83,20 @@ pub struct Session {
     user: String,
     database: String,
     pid: i32,
+    /// Entry in the list of sessions; `None` until the session has a process number.
+    present: Option<Present>,
     settings: Arc<Mutex<Settings>>,
     prepared: HashMap<String, Prepared>,
     notices: Notices,
     transaction: Option<Open>,
     copy: Option<CopyState>,
+    cursors: Cursors,
+    /// The role that statements run as, and the catalog version for which its privileges were found.
+    actor: Mutex<Option<(CatalogVersion, Arc<Actor>)>>,
 }
 
 impl Session {
-    /// `startup` holds the client's start-up parameters (`application_name`, `TimeZone`, ..., and `options`).
+    /// `startup` contains the client's start-up parameters, such as `application_name`, `TimeZone` and `options`.
     pub fn new(
         gateway: Arc<GatewayContext>,
         user: String,
@@ -86,17 +113,37 @@ impl Session {
             user,
             database,
             pid: 0,
+            present: None,
             settings,
             prepared: HashMap::new(),
             notices: Notices::default(),
             transaction: None,
             copy: None,
+            cursors: Cursors::default(),
+            actor: Mutex::default(),
         })
     }
 
-    /// Number that `pg_backend_pid()` answers.
-    pub fn set_backend_pid(&mut self, pid: i32) {
+    /// The client's role is no superuser, which the client is told.
+    pub fn begin_limited(&mut self) {
+        self.settings().begin_limited();
+    }
+
+    /// Sets the session's process number, which `pg_backend_pid()` returns, and lists the session as active.
+    pub fn identify(&mut self, pid: i32, peer: SocketAddr) {
         self.pid = pid;
+        let activity = &self.gateway.activity;
+        self.present = Some(activity.enter(pid, &self.user, Some(peer), &self.settings, clock_us()));
+    }
+
+    /// Notes the start of a statement. `query` is its text; `None` if the text was noted before.
+    pub fn begin_statement(&self, query: Option<&str>) {
+        if let Some(present) = &self.present {
+            // Other roles read this text in pg_stat_activity.
+            let is_secret = |query: &str| query.to_ascii_lowercase().contains("password");
+            let shown = query.map(|query| if is_secret(query) { "<statement with a password>" } else { query });
+            present.begin(shown, clock_us());
+        }
     }
 
     #[must_use]
@@ -113,9 +160,9 @@ impl Session {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Parses the text of one simple Query (several statements, or none) or of one Parse message.
+    /// Parses the text of a simple Query message, which may have several statements or none, or of a Parse message.
     ///
-    /// A query whose plan is kept is not read: its text tells the plan.
+    /// A query with a cached plan is not parsed, since the plan is found by the text.
     pub fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
         if self.keeps_plans()
             && let Some(cut) = Cut::of(sql).filter(|cut| self.gateway.plans.has_plans_of(cut))
@@ -125,18 +172,18 @@ impl Session {
         parse(sql)
     }
 
-    /// Analyses a statement. `parameter_types`: what the client said about `$1`, `$2`, ...
+    /// Analyses a statement. `parameter_types` are the types that the client declared for `$1`, `$2`, ...
     pub async fn prepare(
         &mut self,
         statement: Statement,
         parameter_types: &[Option<SqlType>],
     ) -> Result<Prepared, SqlError> {
         self.check_not_failed(&statement)?;
-        let (parameters, columns) = self.describe(&statement, parameter_types).await?;
+        let (parameters, columns) = caught(self.describe(&statement, parameter_types)).await?;
         Ok(Prepared { statement, parameters, columns })
     }
 
-    /// Runs it. The returned rows are part of the statement: read them before the next call.
+    /// Executes a statement. The returned rows must be read before the next call.
     pub async fn execute(
         &mut self,
         prepared: &Prepared,
@@ -149,16 +196,17 @@ impl Session {
             let message = format!("bind message supplies {given} parameters, but prepared statement requires {wanted}");
             return Err(SqlError::new("08P01", message));
         }
-        self.run_statement(&prepared.statement, &parameters, &cancel).await
+        caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await
     }
 
-    /// `prepare` and `execute` in one with one timestamp: the simple protocol.
+    /// Prepares and executes a statement with a single timestamp, for the simple protocol.
     pub async fn run(&mut self, statement: Statement, cancel: CancellationToken) -> Result<Outcome, SqlError> {
         self.check_not_failed(&statement)?;
-        self.run_statement(&statement, &[], &cancel).await
+        caught(self.run_statement(&statement, &[], &cancel)).await
     }
 
-    /// Keeps a named prepared statement: those of Parse and those of SQL's PREPARE are one namespace. 42P05 when taken.
+    /// Saves a named prepared statement. Parse messages and SQL's PREPARE share one namespace. Fails with 42P05 if the
+    /// name is taken.
     pub fn save_prepared(&mut self, name: &str, prepared: Prepared) -> Result<(), SqlError> {
         if self.prepared.contains_key(name) {
             return Err(SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")));
@@ -167,7 +215,7 @@ impl Session {
         Ok(())
     }
 
-    /// 26000 when there is none.
+    /// Finds a named prepared statement; fails with 26000 if there is none.
     pub fn find_prepared(&self, name: &str) -> Result<Prepared, SqlError> {
         let found = self.prepared.get(name).cloned();
         found.ok_or_else(|| SqlError::new("26000", format!("prepared statement \"{name}\" does not exist")))
@@ -178,15 +226,20 @@ impl Session {
     }
 
     pub fn take_notices(&mut self) -> Vec<Notice> {
-        std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner))
+        let notices = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
+        if notices.is_empty() {
+            return notices;
+        }
+        let settings = self.settings();
+        notices.into_iter().filter(|notice| settings.tells(notice.severity)).collect()
     }
 
-    /// All parameters that a client is told at start-up.
+    /// All parameters that a client is told when it connects.
     pub fn reported_parameters(&self) -> Vec<(String, String)> {
         self.settings().reported()
     }
 
-    /// Those whose value changed since they were last told.
+    /// Parameters that changed since the client was last told their values.
     pub fn take_changed_parameters(&mut self) -> Vec<(String, String)> {
         self.settings().take_changed()
     }
@@ -196,9 +249,21 @@ impl Session {
         self.settings().format(self.transaction.as_ref().map(|open| open.started_us))
     }
 
+    /// The character encoding of the client's texts.
+    #[must_use]
+    pub fn client_encoding(&self) -> Encoding {
+        self.settings().client_encoding()
+    }
+
     #[must_use]
     pub fn statement_timeout(&self) -> Option<Duration> {
         self.settings().statement_timeout()
+    }
+
+    /// The value of an integer parameter in the parameter's own unit.
+    #[must_use]
+    pub fn number(&self, name: &str) -> u64 {
+        self.settings().number(name)
     }
 
     fn notice(&mut self, severity: &'static str, sqlstate: &str, message: impl Into<String>) {
@@ -207,9 +272,23 @@ impl Session {
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 
-    /// Aborts what is open.
+    /// Ends the session. An open transaction is aborted.
     pub async fn close(mut self) {
         self.copy = None;
         self.rollback().await;
+        self.gateway.locks.end(self.pid, false);
+        self.gateway.sequences.end_session(self.pid);
+    }
+
+    /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything
+    /// that a transaction holds, such as its advisory locks.
+    pub fn rest(&mut self) {
+        let open = self.transaction.as_ref().filter(|open| !open.implicit);
+        if let Some(present) = &self.present {
+            present.rest(open.map(|open| open.started_us), open.is_some_and(|open| open.failed), clock_us());
+        }
+        if open.is_none() {
+            self.gateway.locks.end(self.pid, true);
+        }
     }
 }

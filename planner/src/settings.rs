@@ -1,18 +1,20 @@
-//! Run-time parameters: one registry behind SET, SHOW, RESET, `current_setting` and `set_config`. A session holds only
-//! what differs from the defaults; what a transaction set goes back when it is rolled back, what SET LOCAL set when it
-//! ends either way.
+//! Run-time parameters: one registry for SET, SHOW, RESET, `current_setting` and `set_config`. A session stores only
+//! values that differ from the defaults. A rollback restores the values from before the transaction. SET LOCAL ends
+//! with the transaction in any case.
+
+pub(crate) mod listing;
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 use std::time::Duration;
 
-use meridian_pgtypes::{ByteaOutput, Format, TimeZone};
+use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, TimeZone};
 
 use crate::error::SqlError;
 
 pub const SERVER_VERSION: &str = "15.13";
 
-/// What a parameter's values look like, and how they are checked.
+/// The type of a parameter, which determines how values are checked.
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Kind {
     Bool,
@@ -28,16 +30,16 @@ enum Kind {
     Enum(&'static [&'static str]),
     Text,
     TimeZone,
-    /// Only `ISO`, in any order of day, month and year that PostgreSQL's default reads.
     DateStyle,
     Encoding,
-    /// Told, never set.
+    /// A parameter that can be read but not set.
     Fixed,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq)]
 enum Unit {
     None,
+    S,
     Ms,
     KiB,
 }
@@ -46,9 +48,9 @@ struct Definition {
     name: &'static str,
     default: &'static str,
     kind: Kind,
-    /// Told to the client when it changes (ParameterStatus).
+    /// Whether clients are told about changes (ParameterStatus).
     reported: bool,
-    /// For SHOW ALL.
+    /// Description in SHOW ALL.
     about: &'static str,
 }
 
@@ -68,7 +70,7 @@ const LEVELS: Kind =
     Kind::Enum(&["debug5", "debug4", "debug3", "debug2", "debug1", "log", "notice", "warning", "error", "info"]);
 const ISOLATIONS: Kind = Kind::Enum(&["read uncommitted", "read committed", "repeatable read"]);
 
-/// By name. Many are here because clients set them; they change nothing.
+/// All parameters, sorted by name. Many exist only because clients set them, and have no effect.
 static DEFINITIONS: &[Definition] = definitions! {
     "application_name" = "", Kind::Text, true, "Sets the application name to be reported in statistics and logs.";
     "array_nulls" = "on", Kind::Bool, false, "Enable input of NULL elements in arrays.";
@@ -133,6 +135,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "port" = "5433", Kind::Fixed, false, "Sets the TCP port the server listens on.";
     "quote_all_identifiers" = "off", Kind::Bool, false, "When generating SQL fragments, quote all identifiers.";
     "random_page_cost" = "4", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a nonsequentially fetched disk page.";
+    "role" = "none", Kind::Fixed, false, "Sets the current role.";
     "row_security" = "on", Kind::Bool, false, "Enable row security.";
     "search_path" = "\"$user\", public", Kind::Text, false, "Sets the schema search order for names that are not schema-qualified.";
     "seq_page_cost" = "1", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a sequentially fetched disk page.";
@@ -148,13 +151,41 @@ static DEFINITIONS: &[Definition] = definitions! {
     "statement_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "Sets the maximum allowed duration of any statement.";
     "synchronize_seqscans" = "on", Kind::Bool, false, "Enable synchronized sequential scans.";
     "synchronous_commit" = "on", Kind::Enum(&["on", "off", "local", "remote_write", "remote_apply"]), false, "Sets the current transaction's synchronization level.";
-    "tcp_keepalives_idle" = "0", integer(0, INTEGER_MAX, Unit::None), false, "Time between issuing TCP keepalives.";
+    "tcp_keepalives_count" = "0", integer(0, INTEGER_MAX, Unit::None), false, "Maximum number of TCP keepalive retransmits.";
+    "tcp_keepalives_idle" = "0", integer(0, INTEGER_MAX, Unit::S), false, "Time between issuing TCP keepalives.";
+    "tcp_keepalives_interval" = "0", integer(0, INTEGER_MAX, Unit::S), false, "Time between TCP keepalive retransmits.";
+    "tcp_user_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "TCP user timeout.";
     "temp_buffers" = "1024", integer(100, INTEGER_MAX, Unit::None), false, "Sets the maximum number of temporary buffers used by each session.";
     "TimeZone" = "UTC", Kind::TimeZone, true, "Sets the time zone for displaying and interpreting time stamps.";
     "transaction_deferrable" = "off", Kind::Bool, false, "Whether to defer a read-only serializable transaction.";
     "transaction_isolation" = "read committed", ISOLATIONS, false, "Sets the current transaction's isolation level.";
     "transaction_read_only" = "off", Kind::Bool, false, "Sets the current transaction's read-only status.";
     "vacuum_cost_delay" = "0", Kind::Real { min: 0.0, max: 100.0 }, false, "Vacuum cost delay in milliseconds.";
+    "autovacuum" = "off", Kind::Fixed, false, "Starts the autovacuum subprocess; segments are compacted instead.";
+    "constraint_exclusion" = "partition", Kind::Enum(&["partition", "on", "off"]), false, "Enables the planner to use constraints to optimize queries.";
+    "cpu_index_tuple_cost" = "0.005", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of an index entry.";
+    "cpu_operator_cost" = "0.0025", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of an operator.";
+    "cpu_tuple_cost" = "0.01", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a row.";
+    "default_statistics_target" = "100", integer(1, 10_000, Unit::None), false, "Sets the default statistics target.";
+    "effective_io_concurrency" = "1", integer(0, 1000, Unit::None), false, "Number of requests that the disk can take at a time.";
+    "enable_gathermerge" = "on", Kind::Bool, false, "Enables the planner's use of gather merge plans.";
+    "enable_incremental_sort" = "on", Kind::Bool, false, "Enables the planner's use of incremental sort steps.";
+    "enable_material" = "on", Kind::Bool, false, "Enables the planner's use of materialization.";
+    "enable_memoize" = "on", Kind::Bool, false, "Enables the planner's use of memoization.";
+    "enable_parallel_append" = "on", Kind::Bool, false, "Enables the planner's use of parallel append plans.";
+    "enable_parallel_hash" = "on", Kind::Bool, false, "Enables the planner's use of parallel hash plans.";
+    "enable_partition_pruning" = "on", Kind::Bool, false, "Enables partition pruning; chunks are always pruned.";
+    "enable_partitionwise_aggregate" = "off", Kind::Bool, false, "Enables partitionwise aggregation and grouping.";
+    "enable_partitionwise_join" = "off", Kind::Bool, false, "Enables partitionwise join.";
+    "enable_tidscan" = "on", Kind::Bool, false, "Enables the planner's use of TID scan plans.";
+    "geqo_threshold" = "12", integer(2, INTEGER_MAX, Unit::None), false, "Sets the number of FROM items beyond which GEQO is used.";
+    "hash_mem_multiplier" = "2", Kind::Real { min: 1.0, max: 1000.0 }, false, "Multiple of work_mem to use for hash tables.";
+    "max_parallel_maintenance_workers" = "2", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel processes per maintenance operation.";
+    "max_parallel_workers" = "8", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel workers at a time.";
+    "parallel_setup_cost" = "1000", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of starting workers.";
+    "parallel_tuple_cost" = "0.1", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of handing a row to the leader.";
+    "shared_buffers" = "16384", Kind::Fixed, false, "Sets the number of shared memory buffers; caches are those of data nodes.";
+    "track_activities" = "on", Kind::Fixed, false, "Collects information about executing commands.";
     "wal_level" = "replica", Kind::Fixed, false, "Sets the level of information written to the WAL.";
     "work_mem" = "4096", integer(64, INTEGER_MAX, Unit::KiB), false, "Sets the maximum memory to be used for query workspaces.";
     "xmlbinary" = "base64", Kind::Enum(&["base64", "hex"]), false, "Sets how binary values are to be encoded in XML.";
@@ -174,10 +205,10 @@ pub struct Setting {
 
 type Values = BTreeMap<String, String>;
 
-/// The parameters of one session. Keys are names in small letters; values are in the form in which they are shown.
+/// The parameters of one session. Keys are names in lower case. Values are in the form that SHOW prints.
 #[derive(Clone, Debug, Default)]
 pub struct Settings {
-    /// What RESET goes back to, where it is not the registry's default.
+    /// Values to which RESET returns, where they differ from the registry's defaults.
     start: Values,
     current: Values,
     transaction: Option<Saved>,
@@ -186,15 +217,15 @@ pub struct Settings {
 
 #[derive(Clone, Debug)]
 struct Saved {
-    /// In force again after a rollback.
+    /// Values to restore after a rollback.
     before: Values,
-    /// In force after a commit.
+    /// Values to keep after a commit.
     after: Values,
 }
 
 impl Settings {
-    /// `startup`: what the client sent when it connected. Parameters that are not ours (`user`, `database`) are the
-    /// caller's to leave out.
+    /// `startup` are the parameters that the client sent when it connected. The caller must remove `user` and
+    /// `database`, which are no settings.
     pub fn new(user: &str, startup: &[(String, String)]) -> Result<Self, SqlError> {
         let mut settings = Self::default();
         settings.start.insert("session_authorization".to_owned(), user.to_owned());
@@ -210,14 +241,19 @@ impl Settings {
         Ok(settings)
     }
 
+    /// The session begins as a role that is no superuser.
+    pub(crate) fn begin_limited(&mut self) {
+        self.start.insert("is_superuser".to_owned(), "off".to_owned());
+    }
+
     fn start_with(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
         let key = canonical_key(name);
-        let value = check(&key, value)?;
+        let value = self.check(&key, value)?;
         self.start.insert(key, value);
         Ok(())
     }
 
-    /// The shown value. 42704 for an unknown name.
+    /// The value as SHOW prints it; fails with 42704 for an unknown name.
     pub fn get(&self, name: &str) -> Result<String, SqlError> {
         let key = canonical_key(name);
         self.find(&key).ok_or_else(|| unrecognized(name))
@@ -237,15 +273,25 @@ impl Settings {
         set.or_else(|| BY_NAME.get(key).map(|d| d.default)).unwrap_or_default()
     }
 
-    /// Sets a parameter. `local`: until the end of the transaction. Returns the value as shown.
+    /// Sets a parameter; with `local` until the end of the transaction. Returns the value as SHOW prints it.
     pub fn set(&mut self, name: &str, value: &str, local: bool) -> Result<String, SqlError> {
         let key = canonical_key(name);
-        let value = check(&key, value)?;
+        let value = self.check(&key, value)?;
         self.put(&key, Some(value), local);
         self.get(name)
     }
 
-    /// Back to the value that the session began with.
+    /// Checks a value, and returns it in the form in which it is stored.
+    fn check(&self, key: &str, value: &str) -> Result<String, SqlError> {
+        if key != DATE_STYLE {
+            return check(key, value);
+        }
+        // Parts that the new value omits keep their old value. DEFAULT stands for the value to which RESET returns.
+        let default = self.start.get(key).map_or_else(DateStyle::default, |style| date_style(style));
+        Ok(DateStyle::parse(value, date_style(self.raw(key)), default)?.to_string())
+    }
+
+    /// Restores the value with which the session began.
     pub fn reset(&mut self, name: &str, local: bool) -> Result<(), SqlError> {
         let key = canonical_key(name);
         match BY_NAME.get(&key) {
@@ -256,6 +302,11 @@ impl Settings {
                 Ok(())
             }
         }
+    }
+
+    /// Sets a parameter that SET cannot set. The caller has checked that the session may do so.
+    pub(crate) fn assign(&mut self, key: &str, value: Option<String>, local: bool) {
+        self.put(key, value, local);
     }
 
     pub fn reset_all(&mut self) {
@@ -288,7 +339,21 @@ impl Settings {
         }
     }
 
-    /// Name as registered, for the column of SHOW.
+    /// Whether the client wants messages of this severity.
+    pub(crate) fn tells(&self, severity: &str) -> bool {
+        const RISING: [&str; 4] = ["LOG", "NOTICE", "WARNING", "ERROR"];
+        let rank = |level: &str| RISING.iter().position(|known| known.eq_ignore_ascii_case(level));
+        // Levels below LOG are for debugging, and include all messages.
+        severity == "INFO" || rank(severity) >= rank(self.raw("client_min_messages"))
+    }
+
+    /// Restores the values that were valid when `earlier` was copied, for this transaction and after it.
+    pub(crate) fn go_back_to(&mut self, earlier: Self) {
+        self.current = earlier.current;
+        self.transaction = earlier.transaction;
+    }
+
+    /// The registered spelling of a name, which is the column name of SHOW.
     #[must_use]
     pub fn display_name(name: &str) -> String {
         let key = canonical_key(name);
@@ -309,13 +374,13 @@ impl Settings {
         all
     }
 
-    /// Parameters that a client is told at its start.
+    /// All parameters that a client is told when it connects.
     pub fn reported(&mut self) -> Vec<(String, String)> {
         self.told.clear();
         self.take_changed()
     }
 
-    /// Reported parameters whose value is another than was last told.
+    /// Reported parameters whose values have changed since the client was last told.
     pub fn take_changed(&mut self) -> Vec<(String, String)> {
         let mut changed = Vec::new();
         for definition in DEFINITIONS.iter().filter(|definition| definition.reported) {
@@ -337,16 +402,34 @@ impl Settings {
     pub fn format(&self, now_us: Option<i64>) -> Format {
         Format {
             time_zone: self.time_zone(),
+            date_style: date_style(self.raw(DATE_STYLE)),
             extra_float_digits: self.raw("extra_float_digits").parse().unwrap_or(1),
             bytea_output: if self.raw("bytea_output") == "escape" { ByteaOutput::Escape } else { ByteaOutput::Hex },
             now_us,
         }
     }
 
+    /// The character encoding of the client's texts.
+    #[must_use]
+    pub fn client_encoding(&self) -> Encoding {
+        Encoding::parse(self.raw("client_encoding"), String::new).unwrap_or_default()
+    }
+
     #[must_use]
     pub fn statement_timeout(&self) -> Option<Duration> {
-        let ms: u64 = self.raw("statement_timeout").parse().unwrap_or(0);
+        let ms = self.number("statement_timeout");
         (ms > 0).then(|| Duration::from_millis(ms))
+    }
+
+    pub(crate) fn lock_timeout(&self) -> Option<Duration> {
+        let ms = self.number("lock_timeout");
+        (ms > 0).then(|| Duration::from_millis(ms))
+    }
+
+    /// The value of an integer parameter in its own unit. Negative values become 0.
+    #[must_use]
+    pub fn number(&self, name: &str) -> u64 {
+        self.raw(name).parse().unwrap_or(0)
     }
 
     #[must_use]
@@ -358,6 +441,13 @@ impl Settings {
     pub fn text(&self, name: &str) -> &str {
         self.raw(name)
     }
+}
+
+const DATE_STYLE: &str = "datestyle";
+
+/// Parses a DateStyle that was already checked.
+fn date_style(value: &str) -> DateStyle {
+    DateStyle::parse(value, DateStyle::default(), DateStyle::default()).unwrap_or_default()
 }
 
 fn canonical_key(name: &str) -> String {
@@ -377,10 +467,10 @@ fn invalid(name: &str, value: &str) -> SqlError {
     SqlError::new("22023", format!("invalid value for parameter \"{name}\": \"{value}\""))
 }
 
-/// The value as it is kept.
+/// Checks a value, and returns it in the form in which it is stored.
 fn check(key: &str, value: &str) -> Result<String, SqlError> {
     let Some(definition) = BY_NAME.get(key) else {
-        // Names with a dot are the client's own.
+        // Names with a dot are free for clients.
         return if key.contains('.') { Ok(value.to_owned()) } else { Err(unrecognized(key)) };
     };
     let name = definition.name;
@@ -405,13 +495,10 @@ fn check(key: &str, value: &str) -> Result<String, SqlError> {
         Kind::Enum(values) => check_enum(name, value, values),
         Kind::Text => Ok(value.to_owned()),
         Kind::TimeZone => TimeZone::parse(value).map(|zone| zone.name().to_owned()).ok_or_else(|| invalid(name, value)),
-        Kind::DateStyle => check_date_style(value),
+        Kind::DateStyle => Ok(date_style(value).to_string()),
         Kind::Encoding => {
-            match value.to_ascii_lowercase().replace(['-', '_'], "").as_str() {
-                "utf8" | "unicode" => Ok("UTF8".to_owned()),
-                _ => Err(SqlError::unsupported(format!("client encoding \"{value}\" is not supported"))
-                    .with_hint("Use UTF8.")),
-            }
+            let invalid = || format!("invalid value for parameter \"{name}\": \"{value}\"");
+            Ok(Encoding::parse(value, invalid)?.name().to_owned())
         }
     }
 }
@@ -424,7 +511,7 @@ fn check_enum(name: &str, value: &str, values: &[&str]) -> Result<String, SqlErr
         return Err(SqlError::unsupported("isolation level SERIALIZABLE is not supported")
             .with_hint("REPEATABLE READ is snapshot isolation."));
     }
-    // PostgreSQL takes booleans for enums that have on and off.
+    // PostgreSQL accepts booleans for enums with the values on and off.
     if let Some(on) = parse_bool(value) {
         let word = if on { "on" } else { "off" };
         if values.contains(&word) {
@@ -438,23 +525,8 @@ fn check_enum(name: &str, value: &str, values: &[&str]) -> Result<String, SqlErr
     Err(invalid(name, value).with_hint(format!("Available values: {}.", values.join(", "))))
 }
 
-fn check_date_style(value: &str) -> Result<String, SqlError> {
-    let mut order = "MDY";
-    for part in value.split(',').map(str::trim).filter(|part| !part.is_empty()) {
-        match part.trim_matches('"').to_ascii_uppercase().as_str() {
-            "ISO" | "DEFAULT" => {}
-            "MDY" | "US" | "NONEURO" | "NONEUROPEAN" => order = "MDY",
-            "DMY" | "EURO" | "EUROPEAN" | "YMD" | "SQL" | "POSTGRES" | "GERMAN" => {
-                return Err(SqlError::unsupported(format!("DateStyle \"{value}\" is not supported"))
-                    .with_hint("Use ISO, MDY; dates written as 2024-12-31 are read the same in every style."));
-            }
-            _ => return Err(invalid("DateStyle", value)),
-        }
-    }
-    Ok(format!("ISO, {order}"))
-}
-
-/// PostgreSQL's booleans: `on`, `off`, `true`, `false`, `yes`, `no`, `1`, `0`, and unambiguous beginnings.
+/// Parses a boolean as PostgreSQL does: `on`, `off`, `true`, `false`, `yes`, `no`, `1`, `0`, and their unambiguous
+/// prefixes.
 #[must_use]
 pub fn parse_bool(text: &str) -> Option<bool> {
     let text = text.trim().to_ascii_lowercase();
@@ -468,13 +540,19 @@ pub fn parse_bool(text: &str) -> Option<bool> {
     }
 }
 
-/// In the parameter's own unit.
+/// Parses an integer with an optional unit. The result is in the parameter's own unit.
 fn parse_integer(text: &str, unit: Unit) -> Option<i64> {
     let text = text.trim();
     let digits = text.find(|c: char| !(c.is_ascii_digit() || c == '-' || c == '+' || c == '.')).unwrap_or(text.len());
     let number: f64 = text[..digits].parse().ok()?;
     let factor = match (unit, text[digits..].trim()) {
         (_, "") => 1.0,
+        (Unit::S, "us") => 0.000_001,
+        (Unit::S, "ms") => 0.001,
+        (Unit::S, "s") => 1.0,
+        (Unit::S, "min") => 60.0,
+        (Unit::S, "h") => 3600.0,
+        (Unit::S, "d") => 86_400.0,
         (Unit::Ms, "us") => 0.001,
         (Unit::Ms, "ms") => 1.0,
         (Unit::Ms, "s") => 1000.0,
@@ -492,10 +570,11 @@ fn parse_integer(text: &str, unit: Unit) -> Option<i64> {
     (value.abs() < 9e15).then_some(value as i64)
 }
 
-/// In the greatest unit that divides it, as PostgreSQL shows it.
+/// The value in the largest unit that divides it, as PostgreSQL prints it.
 fn show_integer(raw: &str, unit: Unit) -> String {
     let units: &[(i64, &str)] = match unit {
         Unit::None => return raw.to_owned(),
+        Unit::S => &[(86_400, "d"), (3600, "h"), (60, "min"), (1, "s")],
         Unit::Ms => &[(86_400_000, "d"), (3_600_000, "h"), (60_000, "min"), (1000, "s"), (1, "ms")],
         Unit::KiB => &[(1_073_741_824, "TB"), (1_048_576, "GB"), (1024, "MB"), (1, "kB")],
     };
@@ -508,7 +587,7 @@ fn show_integer(raw: &str, unit: Unit) -> String {
     }
 }
 
-/// `-c name=value` and `--name=value`, with backslashes before spaces.
+/// Parses `-c name=value` and `--name=value`. A backslash escapes a space.
 fn parse_options(text: &str) -> Result<Vec<(String, String)>, SqlError> {
     let mut words = vec![String::new()];
     let mut characters = text.chars();
@@ -556,7 +635,16 @@ mod tests {
         assert_eq!(shown("JIT", "tru"), "on");
         assert_eq!(shown("timezone", "europe/berlin"), "Europe/Berlin");
         assert_eq!(shown("datestyle", "iso"), "ISO, MDY");
+        assert_eq!(shown("client_encoding", "'utf-8'"), "UTF8");
         assert_eq!(shown("my.own", "x"), "x");
+    }
+
+    #[test]
+    fn a_datestyle_keeps_what_it_does_not_name() {
+        let mut settings = settings();
+        settings.set("datestyle", "German", false).unwrap();
+        assert_eq!(settings.set("datestyle", "MDY", false).unwrap(), "German, MDY");
+        assert_eq!(settings.set("datestyle", "default", false).unwrap(), "ISO, MDY");
     }
 
     #[test]
@@ -566,7 +654,9 @@ mod tests {
         assert_eq!(code("timezone", "Mars/Olympus"), "22023");
         assert_eq!(code("server_version", "16"), "55P02");
         assert_eq!(code("extra_float_digits", "4"), "22023");
-        assert_eq!(code("client_encoding", "latin1"), "0A000");
+        assert_eq!(code("client_encoding", "latin2"), "0A000");
+        assert_eq!(code("client_encoding", "utf16"), "22023");
+        assert_eq!(code("datestyle", "ISO, XYZ"), "22023");
         assert_eq!(code("jit", "perhaps"), "22023");
         assert_eq!(settings().get("nonsense").unwrap_err().sqlstate, "42704");
     }
@@ -587,6 +677,17 @@ mod tests {
         assert_eq!(settings.get("application_name").unwrap(), "a");
         settings.reset("timezone", false).unwrap();
         assert_eq!(settings.get("TimeZone").unwrap(), "UTC");
+    }
+
+    #[test]
+    fn messages_below_the_wanted_level_are_not_told() {
+        let tells = |level: &str, severity: &str| {
+            let mut settings = settings();
+            settings.set("client_min_messages", level, false).unwrap();
+            settings.tells(severity)
+        };
+        assert!(tells("notice", "NOTICE") && tells("debug1", "NOTICE") && tells("warning", "WARNING"));
+        assert!(!tells("warning", "NOTICE") && !tells("error", "WARNING") && tells("error", "INFO"));
     }
 
     #[test]

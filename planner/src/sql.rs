@@ -1,6 +1,8 @@
-//! SQL: from a text to statements, and from a query to a logical plan that means what PostgreSQL means by it.
+//! SQL: from a text to statements, and from a query to a logical plan with PostgreSQL's meaning.
 //!
 //! Modules in order; each uses those above it.
+
+mod missing;
 
 pub(crate) mod errors;
 mod tokens;
@@ -9,12 +11,19 @@ pub(crate) mod cut;
 pub(crate) mod statement;
 pub(crate) mod types;
 
+pub mod catalog_types;
+
 mod alter;
+pub(crate) mod change;
 mod copy;
+mod cursors;
 mod ddl;
 mod dialect;
 mod hypertable;
 pub(crate) mod names;
+pub mod roles;
+mod savepoints;
+pub mod table_change;
 
 pub(crate) mod calls;
 pub(crate) mod parse;
@@ -25,20 +34,32 @@ mod similar;
 
 pub(crate) mod environment;
 mod floats;
+pub(crate) mod identifiers;
+mod numerics;
+mod reals;
 
 pub(crate) mod comparisons;
+pub mod constraints;
 pub(crate) mod functions;
 
 mod arrays;
-mod intervals;
+mod from;
 mod json;
+mod keys;
 mod operators;
 
 pub(crate) mod holes;
 
+mod decorrelate;
+pub(crate) mod gap_filling;
+mod group_conditions;
 mod guards;
+mod lateral_sets;
+pub mod locking;
+mod numeric_plans;
 mod recursion;
 mod semantics;
+mod sequences;
 mod subqueries;
 mod values;
 mod zeros;

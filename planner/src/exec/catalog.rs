@@ -1,51 +1,80 @@
-//! The tables that a statement can name: those of its catalog view, as its own transaction changed them.
+//! The tables that a statement can use: those of its catalog view, with the changes of its own transaction.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use arrow::array::RecordBatch;
-use async_trait::async_trait;
-use datafusion::catalog::information_schema::InformationSchemaProvider;
-use datafusion::catalog::{CatalogProvider, CatalogProviderList, MemTable, SchemaProvider, TableProvider};
-use datafusion::common::Result;
+use datafusion::catalog::{MemTable, TableProvider};
 use datafusion::logical_expr::ScalarUDF;
-use futures::FutureExt;
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::{SqlType, TableId};
 
+use super::access::Actor;
 use super::chunk_rows::rows_of;
-use super::columns::columns_view;
 use super::information::{TIMESCALEDB_INFORMATION, information_table};
 use super::source::FragmentSource;
+use super::system::{self, StatementObjects, system_table};
 use super::table::{MeridianTable, TableReader};
 use super::upkeep::{self, Upkeep};
+use super::{catalog_functions, sequence_functions};
+use crate::activity::Activity;
 use crate::error::SqlError;
+use crate::settings::Settings;
 use crate::sql::environment::Environment;
+use crate::sql::identifiers::Objects;
 use crate::sql::plan::Relations;
 use crate::sql::set_function::SetCall;
 use crate::sql::statement::Name;
 
 pub(crate) const PUBLIC: &str = "public";
-const INFORMATION_SCHEMA: &str = "information_schema";
 
-/// A table that the open transaction made and nobody else knows yet, with its rows.
+/// A table that the open transaction created, with its rows. No other session knows it before the commit.
 #[derive(Clone, Debug)]
 pub(crate) struct Pending {
     pub table: Arc<Table>,
     pub rows: Vec<RecordBatch>,
 }
 
-/// What a transaction's DDL changes for its own later statements.
+/// Changes of a transaction's DDL that are visible only to its own later statements.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Overlay {
     pub created: Vec<Pending>,
     pub dropped: Vec<TableId>,
-    /// As they are after an ALTER TABLE.
+    /// Sequences, views and schemas that the transaction created or replaced.
+    pub objects: Vec<Arc<Object>>,
+    pub dropped_objects: Vec<u32>,
+    /// Tables after an ALTER TABLE.
     pub altered: BTreeMap<TableId, Arc<Table>>,
+    /// Changes of jobs.
+    pub jobs: Vec<Command>,
 }
 
-/// A table as it stands for a statement.
+/// Commands of functions in a transaction block, which the session makes a part of the transaction's DDL.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Deferred(Arc<Mutex<Vec<Command>>>);
+
+impl Deferred {
+    pub(crate) fn push(&self, command: Command) {
+        self.lock().push(command);
+    }
+
+    pub(crate) fn commands(&self) -> Vec<Command> {
+        self.lock().clone()
+    }
+
+    pub(crate) fn take(&self) -> Vec<Command> {
+        std::mem::take(&mut *self.lock())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Vec<Command>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// A table that a statement refers to.
 #[derive(Clone, Debug)]
 pub(crate) enum Found {
     Stored(Arc<Table>),
@@ -54,9 +83,14 @@ pub(crate) enum Found {
 }
 
 impl Overlay {
-    /// Whether the transaction changed no table.
+    /// Whether the transaction has changed no table or other object.
     pub(crate) fn is_empty(&self) -> bool {
-        self.created.is_empty() && self.dropped.is_empty() && self.altered.is_empty()
+        self.created.is_empty()
+            && self.dropped.is_empty()
+            && self.altered.is_empty()
+            && self.objects.is_empty()
+            && self.dropped_objects.is_empty()
+            && self.jobs.is_empty()
     }
 
     pub(crate) fn find(&self, view: &CatalogView, namespace: &str, name: &str) -> Option<Found> {
@@ -67,39 +101,79 @@ impl Overlay {
         self.table(view.table_by_name(namespace, name)?).map(Found::Stored)
     }
 
-    /// A table of the catalog as the transaction left it; `None`: dropped.
+    /// A table of the catalog with the transaction's changes; `None` if it was dropped.
     pub(crate) fn table(&self, table: &Arc<Table>) -> Option<Arc<Table>> {
         let table = self.altered.get(&table.id).unwrap_or(table);
         (!self.dropped.contains(&table.id)).then(|| Arc::clone(table))
     }
 }
 
-/// One statement's catalog.
+/// The catalog of one statement.
 #[derive(Clone, Debug)]
 pub(crate) struct StatementCatalog {
     pub view: Arc<CatalogView>,
+    /// The role that the statement runs as.
+    pub actor: Arc<Actor>,
     pub overlay: Arc<Overlay>,
     pub source: Arc<dyn FragmentSource>,
     pub upkeep: Arc<dyn Upkeep>,
     pub database: String,
-    /// Whether unqualified names are looked for in `public`.
+    /// Whether names without a schema are searched in `public`.
     pub searches_public: bool,
-    /// Whether plans may read by other leaves than the plain scan.
+    /// Whether plans may use specialized leaves instead of the plain scan.
     pub leaves: bool,
+    /// Settings of the session, which the system catalogs show.
+    pub settings: Arc<Mutex<Settings>>,
+    /// Sessions of the access node.
+    pub activity: Arc<Activity>,
+    pub named: NamedTables,
+    /// Changes by functions that wait for the commit; `None` outside of a transaction block.
+    pub deferred: Option<Deferred>,
+}
+
+/// The stored tables that a transaction has used, in the version that it saw first.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct NamedTables(Arc<Mutex<BTreeMap<TableId, Arc<Table>>>>);
+
+impl NamedTables {
+    fn note(&self, table: &Arc<Table>) {
+        self.lock().entry(table.id).or_insert_with(|| Arc::clone(table));
+    }
+
+    /// The name of a table that was dropped or altered since the transaction used it. The transaction must fail then:
+    /// its snapshot has no rows for new columns or for a new table of the same name.
+    pub(crate) fn changed_in(&self, view: &CatalogView) -> Option<String> {
+        let is_changed =
+            |table: &&Arc<Table>| view.table(table.id).is_none_or(|now| now.schema.version != table.schema.version);
+        self.lock().values().find(is_changed).map(|table| table.name.clone())
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, Arc<Table>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
 }
 
 impl StatementCatalog {
-    /// The table that a name means.
+    /// Finds the table with this name.
     pub(crate) fn resolve(&self, name: &Name) -> Option<Found> {
         let namespace = match &name.schema {
             Some(schema) => schema,
+            None if system::is_system_name(&name.name) => return None,
             None if self.searches_public => PUBLIC,
             None => return None,
         };
-        self.overlay.find(&self.view, namespace, &name.name)
+        let found = self.overlay.find(&self.view, namespace, &name.name);
+        if let Some(Found::Stored(table)) = &found {
+            self.named.note(table);
+        }
+        found
     }
 
-    /// How its tables are read.
+    pub(crate) fn settings(&self) -> MutexGuard<'_, Settings> {
+        self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Reads the tables of this catalog.
     pub(crate) fn reader(&self) -> TableReader {
         TableReader { view: Arc::clone(&self.view), source: Arc::clone(&self.source), leaves: self.leaves }
     }
@@ -117,6 +191,35 @@ impl StatementCatalog {
         }
     }
 
+    /// Sequences, views and schemas, with the transaction's changes.
+    pub(crate) fn objects(&self) -> Vec<Arc<Object>> {
+        let is_left = |object: &&Arc<Object>| {
+            let is_replaced = self.overlay.objects.iter().any(|own| own.oid == object.oid);
+            !is_replaced && !self.overlay.dropped_objects.contains(&object.oid)
+        };
+        self.view.objects().filter(is_left).chain(&self.overlay.objects).cloned().collect()
+    }
+
+    /// Finds the sequence or view with this name.
+    pub(crate) fn object(&self, name: &Name) -> Option<Arc<Object>> {
+        let namespace = match &name.schema {
+            Some(schema) => schema.as_str(),
+            None if self.searches_public => PUBLIC,
+            None => return None,
+        };
+        let is_it = |object: &Arc<Object>| {
+            object.namespace == namespace && object.name == name.name && !matches!(object.kind, ObjectKind::Schema)
+        };
+        self.objects().into_iter().find(is_it)
+    }
+
+    /// Finds a table to write to; fails if there is none.
+    pub(crate) fn target(&self, name: &Name) -> Result<(Found, Arc<Table>), SqlError> {
+        let found = self.resolve(name).ok_or_else(|| name.not_found())?;
+        let table = self.table_of(&found);
+        Ok((found, table))
+    }
+
     pub(super) fn all(&self) -> BTreeMap<(String, String), Found> {
         let mut all = BTreeMap::new();
         for table in self.view.tables().filter_map(|table| self.overlay.table(table)) {
@@ -130,14 +233,17 @@ impl StatementCatalog {
 }
 
 impl Relations for StatementCatalog {
+    fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
+        self.check_read(schema, name)
+    }
+
+    fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {
+        Some(Box::new(self.of_view(schema, name)))
+    }
+
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
-        if schema == Some(INFORMATION_SCHEMA) && name == "columns" {
-            return Some(columns_view(self));
-        }
-        if schema == Some(INFORMATION_SCHEMA) {
-            let provider = InformationSchemaProvider::new(Arc::new(self.clone()));
-            // Made of what is in memory: it never waits.
-            return provider.table(name).now_or_never()?.ok()?;
+        if let Some(table) = system_table(self, schema, name) {
+            return Some(table);
         }
         if schema == Some(TIMESCALEDB_INFORMATION) {
             return information_table(self, name);
@@ -146,8 +252,27 @@ impl Relations for StatementCatalog {
         self.provider(self.resolve(&name)?)
     }
 
+    fn view(&self, schema: Option<&str>, name: &str) -> Option<View> {
+        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        match &self.object(&name)?.kind {
+            ObjectKind::View(view) => Some(view.clone()),
+            ObjectKind::Sequence(_) | ObjectKind::Schema => None,
+        }
+    }
+
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
         upkeep::find(name, self, environment)
+            .or_else(|| catalog_functions::find(name, self, environment))
+            .or_else(|| system::find_function(name, self, environment))
+            .or_else(|| sequence_functions::find(name, self, environment))
+    }
+
+    fn table_function(&self, name: &str) -> Option<Arc<dyn TableProvider>> {
+        (name == system::KEYWORDS).then(system::keywords)
+    }
+
+    fn objects(&self) -> Arc<dyn Objects> {
+        Arc::new(StatementObjects::new(self.clone()))
     }
 
     fn time_type(&self, relation: &str) -> Result<SqlType, SqlError> {
@@ -159,58 +284,5 @@ impl Relations for StatementCatalog {
 
     fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
         rows_of(self, call)
-    }
-}
-
-// DataFusion's information_schema walks these.
-
-impl CatalogProviderList for StatementCatalog {
-    fn register_catalog(&self, _name: String, _catalog: Arc<dyn CatalogProvider>) -> Option<Arc<dyn CatalogProvider>> {
-        None
-    }
-
-    fn catalog_names(&self) -> Vec<String> {
-        vec![self.database.clone()]
-    }
-
-    fn catalog(&self, name: &str) -> Option<Arc<dyn CatalogProvider>> {
-        (name == self.database).then(|| Arc::new(self.clone()) as Arc<dyn CatalogProvider>)
-    }
-}
-
-impl CatalogProvider for StatementCatalog {
-    fn schema_names(&self) -> Vec<String> {
-        let mut names: Vec<_> = self.all().into_keys().map(|(namespace, _)| namespace).collect();
-        names.push(PUBLIC.to_owned());
-        names.sort();
-        names.dedup();
-        names
-    }
-
-    fn schema(&self, name: &str) -> Option<Arc<dyn SchemaProvider>> {
-        self.schema_names()
-            .contains(&name.to_owned())
-            .then(|| Arc::new(Namespace { catalog: self.clone(), name: name.to_owned() }) as Arc<dyn SchemaProvider>)
-    }
-}
-
-#[derive(Debug)]
-struct Namespace {
-    catalog: StatementCatalog,
-    name: String,
-}
-
-#[async_trait]
-impl SchemaProvider for Namespace {
-    fn table_names(&self) -> Vec<String> {
-        self.catalog.all().into_keys().filter(|(namespace, _)| *namespace == self.name).map(|(_, name)| name).collect()
-    }
-
-    async fn table(&self, name: &str) -> Result<Option<Arc<dyn TableProvider>>> {
-        Ok(self.catalog.find(Some(&self.name), name))
-    }
-
-    fn table_exist(&self, name: &str) -> bool {
-        self.table_names().iter().any(|known| known == name)
     }
 }

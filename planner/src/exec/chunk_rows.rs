@@ -1,5 +1,6 @@
-//! Rows of the functions about a hypertable's chunks: `show_chunks`, sizes, compression statistics. Columns and meaning
-//! are TimescaleDB's (`sql/size_utils.sql`); indexes and out-of-line values are part of a segment here, their bytes 0.
+//! Rows of the functions about a hypertable's chunks: `show_chunks`, `drop_chunks`, sizes, compression statistics.
+//! Columns and their meaning are TimescaleDB's (`sql/size_utils.sql`). Indexes and out-of-line values are part of
+//! segments here, so their own sizes are 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,20 +9,25 @@ use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_client::cluster::ChunkSizes;
-use meridian_proto::NodeId;
 use meridian_proto::catalog::{Chunk, Hypertable, Table};
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::{ChunkId, NodeId};
 
 use super::catalog::StatementCatalog;
+use super::catalog_functions::{Call, alter_job};
 use super::relation::{INTERNAL, Relation, chunk_name, qualified_chunk_name};
 use super::virtual_table::{Row, VirtualTable, count, text};
 use crate::error::SqlError;
 use crate::sql::set_function::{SetCall, SetFunction};
 
 pub(super) fn rows_of(catalog: &StatementCatalog, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
-    // A mistake in the name is told while planning.
+    // A wrong name is reported while planning, not when the rows are read.
     if let Some(relation) = &call.relation {
         match call.function {
-            SetFunction::ShowChunks => catalog.hypertable(relation).map(|_| ())?,
+            SetFunction::ShowChunks | SetFunction::DropChunks | SetFunction::ShowTablespaces => {
+                catalog.hypertable(relation).map(|_| ())?;
+            }
+            SetFunction::AlterJob => {}
             _ => catalog.relation(relation).map(|_| ())?,
         }
     }
@@ -31,16 +37,28 @@ pub(super) fn rows_of(catalog: &StatementCatalog, call: SetCall) -> Result<Arc<d
 }
 
 async fn read(catalog: StatementCatalog, call: Arc<SetCall>) -> Result<Vec<Row>, SqlError> {
-    if call.function == SetFunction::ShowChunks {
-        return show_chunks(&catalog, &call);
+    match call.function {
+        SetFunction::ShowChunks => return show_chunks(&catalog, &call),
+        SetFunction::DropChunks => return drop_chunks(&catalog, &call).await,
+        // Tablespaces do not exist.
+        SetFunction::ShowTablespaces => return Ok(vec![]),
+        SetFunction::AlterJob => {
+            let values = call.values.clone().into_iter();
+            let environment = Arc::clone(&call.environment);
+            let row = alter_job(Call { name: "alter_job", catalog, environment, values }).await?;
+            return Ok(row.into_iter().collect());
+        }
+        _ => {}
     }
-    // STRICT; and no rows for a table that is no hypertable.
+    // The functions are STRICT, so NULL gives no rows. A table that is not a hypertable gives none either.
     let Some(relation) = &call.relation else { return Ok(vec![]) };
     let Relation::Table(table) = catalog.relation(relation)? else { return Ok(vec![]) };
     let Some(hypertable) = table.hypertable() else { return Ok(vec![]) };
     let look = Look::take(&catalog, &table, hypertable).await?;
     Ok(match call.function {
-        SetFunction::ShowChunks => vec![],
+        SetFunction::ShowChunks | SetFunction::DropChunks | SetFunction::ShowTablespaces | SetFunction::AlterJob => {
+            vec![]
+        }
         SetFunction::ChunkCompressionStats => look.compression_stats(),
         SetFunction::HypertableCompressionStats => look.compression_sums(),
         SetFunction::HypertableDetailedSize => look.detailed_size(&catalog),
@@ -49,31 +67,72 @@ async fn read(catalog: StatementCatalog, call: Arc<SetCall>) -> Result<Vec<Row>,
 }
 
 fn show_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<Row>, SqlError> {
+    let (table, chunks) = chosen(catalog, call)?;
+    Ok(names_of(&table, chunks.iter().map(|chunk| chunk.id)))
+}
+
+/// The hypertable of a call, and its chunks between the call's bounds.
+fn chosen(catalog: &StatementCatalog, call: &SetCall) -> Result<(Arc<Table>, Vec<Arc<Chunk>>), SqlError> {
     let Some(relation) = &call.relation else {
         return Err(SqlError::new("42P01", "invalid hypertable or continuous aggregate"));
     };
     let table = catalog.hypertable(relation)?;
-    let Some(hypertable) = table.hypertable() else { return Ok(vec![]) };
-    let fits = |chunk: &&Arc<Chunk>| {
+    let fits = |chunk: &Arc<Chunk>| {
         call.older_than.is_none_or(|older| chunk.range.end <= older)
             && call.newer_than.is_none_or(|newer| chunk.range.start >= newer)
     };
-    let chunks = catalog.chunks_of(&table);
-    Ok(chunks.iter().filter(fits).map(|chunk| vec![text(qualified_chunk_name(hypertable, chunk.id))]).collect())
+    let chunks = catalog.chunks_of(&table).into_iter().filter(fits).collect();
+    Ok((table, chunks))
 }
 
-/// A hypertable's chunks with what they take, as of one moment.
+fn names_of(table: &Table, chunks: impl Iterator<Item = ChunkId>) -> Vec<Row> {
+    let Some(hypertable) = table.hypertable() else { return vec![] };
+    chunks.map(|chunk| vec![text(qualified_chunk_name(hypertable, chunk))]).collect()
+}
+
+async fn drop_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<Row>, SqlError> {
+    call.environment.check_may_write("drop_chunks")?;
+    if call.older_than.is_none() && call.newer_than.is_none() {
+        return Err(SqlError::new("22023", "invalid time range for dropping chunks")
+            .with_hint("At least one of older_than and newer_than must be provided."));
+    }
+    let (table, chunks) = chosen(catalog, call)?;
+    catalog.check_table_owner(&table)?;
+    let names = names_of(&table, catalog.drop_chunks(&table, &chunks).await?.into_iter());
+    if call.is_verbose {
+        for name in names.iter().flatten() {
+            call.environment.tell("INFO", format!("dropping chunk {name}"), None);
+        }
+    }
+    Ok(names)
+}
+
+impl StatementCatalog {
+    /// Drops chunks by one entry of the catalog (R14). Answers those that were still there.
+    pub(super) async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
+        if chunks.is_empty() {
+            return Ok(vec![]);
+        }
+        let chunks = chunks.iter().map(|chunk| chunk.id).collect();
+        match self.change_now(Command::DropChunks { table: table.id, chunks }).await? {
+            Reply::Chunks(dropped) => Ok(dropped),
+            other => Err(SqlError::new("XX000", format!("dropped chunks came to {other:?}"))),
+        }
+    }
+}
+
+/// The sizes of a hypertable's chunks at one moment.
 struct Look<'a> {
     table: &'a Table,
     hypertable: &'a Hypertable,
-    /// With the name of the node that leads it.
+    /// The chunks, each with the name of its primary's node and its sizes.
     chunks: Vec<(Arc<Chunk>, String, ChunkSizes)>,
 }
 
 impl<'a> Look<'a> {
     async fn take(catalog: &StatementCatalog, table: &'a Table, hypertable: &'a Hypertable) -> Result<Self, SqlError> {
         let sizes = catalog.sizes_of(table).await?;
-        // One that was dropped meanwhile has none.
+        // A chunk without sizes was dropped meanwhile.
         let of = |chunk: Arc<Chunk>| {
             let sizes = *sizes.get(&chunk.id)?;
             let node = node_name(catalog, chunk.primary);
@@ -100,7 +159,7 @@ impl<'a> Look<'a> {
         self.chunks.iter().map(row).collect()
     }
 
-    /// One row per node that has chunks. Sums are over compressed chunks, NULL without one.
+    /// One row for each node with chunks. The sums cover compressed chunks only, and are NULL without any.
     fn compression_sums(&self) -> Vec<Row> {
         #[derive(Default)]
         struct Sums {
@@ -133,7 +192,7 @@ impl<'a> Look<'a> {
         nodes.into_iter().map(row).collect()
     }
 
-    /// One row per data node of the table, and one without a name for the access node, which holds no rows.
+    /// One row for each data node of the table, and one without a name for the access node, which has no rows.
     fn detailed_size(&self, catalog: &StatementCatalog) -> Vec<Row> {
         let mut nodes: BTreeMap<String, u64> =
             data_nodes_of(catalog, self.table).into_iter().map(|node| (node, 0)).collect();
@@ -161,7 +220,7 @@ impl<'a> Look<'a> {
     }
 }
 
-/// Bytes of the table, its indexes, its out-of-line values, and all together.
+/// Sizes of the table, its indexes, its out-of-line values, and their sum.
 fn parts(bytes: Option<u64>) -> [ScalarValue; 4] {
     let known = |value: u64| bytes.map_or(ScalarValue::Int64(None), |_| count(value));
     let all = bytes.unwrap_or_default();
@@ -172,7 +231,7 @@ pub(super) fn node_name(catalog: &StatementCatalog, node: NodeId) -> String {
     catalog.view.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
 }
 
-/// Names of the data nodes that a table's chunks are put on, in order.
+/// Names of the data nodes on which a table's chunks are placed, sorted.
 pub(super) fn data_nodes_of(catalog: &StatementCatalog, table: &Table) -> BTreeSet<String> {
     let group = catalog.view.group(table.group);
     let nodes = group.into_iter().flat_map(|group| group.slots.iter().flatten());

@@ -1,18 +1,18 @@
-//! EXPLAIN: a plan as PostgreSQL draws one, a section per remote part with its data nodes, and what ran there.
+//! EXPLAIN: prints a plan as PostgreSQL does, with a section for each remote part, its data nodes, and what ran there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use datafusion::physical_plan::aggregates::AggregateExec;
+use datafusion::physical_plan::aggregates::{AggregateExec, GroupClusteringMode};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
 use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
-use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan, InputOrderMode};
+use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan};
 use meridian_client::cluster::CatalogView;
 use meridian_fragment::{FirstRowsExec, FirstRowsMode, KeySort, Want, leaf_of};
 use serde_json::{Map, Value, json};
@@ -25,15 +25,15 @@ pub(crate) struct Measured {
     pub execution: Duration,
 }
 
-/// A node of the drawn plan.
+/// A node of the printed plan.
 struct Drawn {
     title: String,
-    /// `Filter: ...`, below the title.
+    /// Lines below the title, such as `Filter: ...`.
     details: Vec<(String, Value)>,
     children: Vec<Drawn>,
 }
 
-/// One line per row of the answer. `was_kept`: whether the plan was kept from an earlier statement.
+/// The plan as text, one line for each row of the result. `was_kept` tells whether the plan came from the cache.
 pub(crate) fn explain_text(
     plan: &dyn ExecutionPlan,
     view: &CatalogView,
@@ -127,7 +127,8 @@ fn draw(plan: &dyn ExecutionPlan, view: &CatalogView, analyzed: bool) -> Drawn {
         node.title = format!("{} (actual rows={rows})", node.title);
     }
     node.children = plan.children().into_iter().map(|child| draw(child.as_ref(), view, analyzed)).collect();
-    // Repartitioning and the like move rows about; PostgreSQL's readers look for the operators.
+    // Operators that only move rows, such as repartitioning, are left out. Readers of PostgreSQL's plans do not expect
+    // them.
     if is_plumbing(plan)
         && let Some(child) = node.children.pop()
     {
@@ -144,10 +145,10 @@ fn is_plumbing(plan: &dyn ExecutionPlan) -> bool {
 fn title(plan: &dyn ExecutionPlan) -> String {
     if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
         let grouped = !aggregate.group_expr().expr().is_empty();
-        let kind = match aggregate.input_order_mode() {
+        let kind = match aggregate.group_clustering_mode() {
             _ if !grouped => "Aggregate",
-            InputOrderMode::Sorted => "GroupAggregate",
-            InputOrderMode::Linear | InputOrderMode::PartiallySorted(_) => "HashAggregate",
+            GroupClusteringMode::Full => "GroupAggregate",
+            GroupClusteringMode::None | GroupClusteringMode::Partial(_) => "HashAggregate",
         };
         return match format!("{:?}", aggregate.mode()).as_str() {
             "Partial" => format!("Partial {kind}"),
@@ -179,7 +180,7 @@ fn title(plan: &dyn ExecutionPlan) -> String {
     }
 }
 
-/// What the operator does, by DataFusion's own words.
+/// Details of an operator, in DataFusion's words.
 fn details(plan: &dyn ExecutionPlan) -> Vec<(String, Value)> {
     let mut details = Vec::new();
     let mut add = |name: &str, text: String| details.push((name.to_owned(), json!(text)));
@@ -240,7 +241,7 @@ fn one_line(plan: &dyn ExecutionPlan) -> String {
     text.split_once(": ").map_or(text.clone(), |(_, rest)| rest.to_owned())
 }
 
-/// The remote part: what was pushed, which chunks are read, and on which data nodes.
+/// Prints a remote part: the pushed operators, the chunks that are read, and their data nodes.
 fn draw_remote(scan: &RemoteScanExec, view: &CatalogView, analyzed: bool) -> Drawn {
     let targets = scan.targets();
     let mut details = vec![
@@ -375,7 +376,7 @@ impl NodeSum {
             put("segments scanned", json!(self.segments.0));
             put("segments pruned", json!(self.segments.1));
             put("rows returned", json!(self.rows));
-            // Within the process rows are handed over as they are.
+            // Zero within one process, where rows are handed over without encoding.
             if self.bytes > 0 {
                 put("bytes", json!(self.bytes));
             }
@@ -387,7 +388,7 @@ impl NodeSum {
         Value::Object(object)
     }
 }
-/// `count(*)` goes through planning as a count of ones.
+/// Restores `count(*)`, which the planner turns into a count of ones.
 fn as_written(function: &str) -> String {
     function.replace("count(Int64(1))", "count(*)")
 }

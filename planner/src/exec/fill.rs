@@ -1,6 +1,6 @@
-//! From a plan that is kept to the plan of one statement: values into the holes, its own chunks into the scans, and
-//! operators into fragments. What DataFusion worked out about the operators holds for every value, so it is not worked
-//! out again; what a run changes in an operator is made anew.
+//! Turns a cached plan into the plan of one statement. Holes get values, scans get the statement's chunks, and
+//! operators move into fragments. DataFusion's properties of the operators are valid for all values, and are reused.
+//! Operators with state of a single run are created anew.
 
 use std::sync::Arc;
 
@@ -28,6 +28,7 @@ use datafusion::physical_plan::windows::{BoundedWindowAggExec, WindowAggExec};
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::{FirstRowsExec, is_known_scalar};
 
+use super::aggregates::rebuilt;
 use super::filled::{filled, has_hole};
 use super::open_scan::{Filling, OpenScanExec};
 use super::remote_scan::RemoteScanExec;
@@ -36,7 +37,7 @@ use super::rules::push_down::absorbed;
 use crate::sql::functions::hole::number_of;
 use crate::sql::functions::is_lasting;
 
-/// The plan of one statement. `None`: its scans have other numbers of partitions than `plan` was made for.
+/// The plan for one statement. `None` if its scans have other numbers of partitions than `plan` was made for.
 pub(crate) fn fill(plan: &Arc<dyn ExecutionPlan>, filling: &Filling) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     filled_plan(plan, filling)?.map(after_push_down).transpose()
 }
@@ -62,30 +63,22 @@ fn filled_plan(plan: &Arc<dyn ExecutionPlan>, filling: &Filling) -> Result<Optio
     over(plan, children).map(Some)
 }
 
-/// The operator for one run, over these children.
+/// The operator with these children, ready for one run.
 fn over(plan: Arc<dyn ExecutionPlan>, mut children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
     if let Some(aggregate) = plan.downcast_ref::<AggregateExec>()
         && !aggregate.dynamic_expressions_produced().is_empty()
         && let Some(input) = children.pop()
     {
-        // It shares what it found out with its copies.
-        let fresh = AggregateExec::try_new(
-            *aggregate.mode(),
-            aggregate.group_expr().clone(),
-            aggregate.aggr_expr().to_vec(),
-            aggregate.filter_expr().to_vec(),
-            input,
-            aggregate.input_schema(),
-        )?;
-        return Ok(Arc::new(fresh.with_limit_options(aggregate.limit_options())));
+        // The aggregate shares dynamic filters with its copies, so it is created anew.
+        return rebuilt(aggregate, *aggregate.mode(), input);
     }
-    // So do these.
+    // Sorts and hash joins share such state, too, but can reset it.
     let shares = plan.is::<SortExec>() || plan.is::<HashJoinExec>();
     let plan = plan.replace_children(children, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
     if shares { plan.reset_state() } else { Ok(plan) }
 }
 
-/// The operator with its own holes filled.
+/// Fills the holes in an operator's own expressions.
 fn with_values(plan: &Arc<dyn ExecutionPlan>, values: &[ScalarValue]) -> Result<Arc<dyn ExecutionPlan>> {
     if let Some(filter) = plan.downcast_ref::<FilterExec>() {
         let predicate = filled(filter.predicate(), values, &filter.input().schema())?;
@@ -131,8 +124,8 @@ fn has_holes(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     Ok(found)
 }
 
-/// Refuses a plan that cannot be kept: with operators whose runs would meet in it, holes where nothing fills them, or
-/// functions that are one statement's.
+/// Refuses a plan that cannot be cached. There are three reasons: operators that would share state between runs, holes
+/// that cannot be filled, and functions that are valid for one statement only.
 pub(crate) fn check_may_be_kept(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
     if plan.is::<OpenScanExec>() {
         return Ok(());

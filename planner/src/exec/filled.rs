@@ -1,4 +1,4 @@
-//! Physical expressions with holes, and the same with values in them.
+//! Fills the holes of physical expressions with values.
 
 use std::sync::Arc;
 
@@ -12,7 +12,7 @@ use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
 
 use crate::sql::functions::hole::number_of;
 
-/// An expression over columns of `schema` with its holes filled, and what became constant by that worked out.
+/// Fills the holes of an expression over columns of `schema`. Parts that are constant then are evaluated.
 pub(super) fn filled(
     expr: &Arc<dyn PhysicalExpr>,
     values: &[ScalarValue],
@@ -24,7 +24,7 @@ pub(super) fn filled(
     }
 }
 
-/// `None`: there are no holes in it.
+/// Replaces holes by literals; `None` if the expression has no holes.
 fn with_literals(
     expr: &Arc<dyn PhysicalExpr>,
     values: &[ScalarValue],
@@ -45,7 +45,7 @@ fn with_literals(
         return Ok(None);
     }
     if let Some(list) = expr.downcast_ref::<InListExpr>() {
-        // A list of constants is looked up in a set.
+        // Rebuilt, because a list of constants is looked up in a set.
         let items = children.split_off(1);
         return in_list(children.swap_remove(0), items, &list.negated(), schema).map(Some);
     }

@@ -1,9 +1,9 @@
-//! Plans that compute for long at the gateway by themselves: joins, windows, which do a partition at a time, and sources
-//! that make rows out of nothing.
+//! Plans with long computations at the gateway: joins, windows, which compute a partition at a time, and sources that
+//! generate rows.
 //!
-//! Such work neither waits for anything nor comes back before its next batch, which may never come when a join's filter
-//! lets no row through. So it runs on threads of its own, where it holds up no connection; its operators yield at every
-//! batch; and join filters look at the statement's stop button at every evaluation, 8192 rows at most.
+//! Such operators do not await anything, and return only with their next batch. That may never come if a join's filter
+//! accepts no row. So these plans run on threads of their own, where they block no connection. Their operators yield at
+//! every batch, and join filters check for cancellation at every evaluation, which covers at most 8192 rows.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -29,14 +29,15 @@ use tokio_util::sync::CancellationToken;
 use crate::error::SqlError;
 use crate::outcome::RowStream;
 
-/// Plans that run at the same time; more take turns batch by batch.
+/// Number of plans that run at the same time. Further plans take turns with them, batch by batch.
 const THREADS: usize = 2;
-/// As the node's threads have it: plans are walked recursively, and what is not used takes no memory.
+/// Stack size of a thread, the same as for the node's other threads. Plans are traversed recursively, and unused stack
+/// takes no memory.
 const STACK_BYTES: usize = 32 << 20;
-/// Batches that wait for the session.
+/// Number of finished batches that may wait for the session.
 const BATCHES_MAX: usize = 2;
 
-/// The threads of a gateway for heavy plans.
+/// A gateway's threads for heavy plans.
 pub(crate) struct HeavyThreads(Option<Runtime>);
 
 impl HeavyThreads {
@@ -58,13 +59,14 @@ impl HeavyThreads {
 impl Drop for HeavyThreads {
     fn drop(&mut self) {
         if let Some(runtime) = self.0.take() {
-            // Waiting is not allowed where a gateway is dropped, and nobody is left to want the rows.
+            // A gateway may be dropped where blocking is not allowed. Running plans need not be awaited, since nobody
+            // reads their rows any more.
             runtime.shutdown_background();
         }
     }
 }
 
-/// Whether a plan holds an operator that makes many rows out of few, or computes over many rows at once.
+/// Whether a plan has an operator that turns few rows into many, or computes over many rows at once.
 pub(crate) fn is_heavy(plan: &dyn ExecutionPlan) -> bool {
     multiplies(plan) || plan.children().into_iter().any(|child| is_heavy(child.as_ref()))
 }
@@ -73,10 +75,10 @@ fn multiplies(plan: &dyn ExecutionPlan) -> bool {
     let name = plan.name();
     name.ends_with("JoinExec")
         || name.ends_with("WindowAggExec")
-        || matches!(name, "UnnestExec" | "RecursiveQueryExec" | "LazyMemoryExec" | "SeriesExec")
+        || matches!(name, "GapFillExec" | "LazyMemoryExec" | "RecursiveQueryExec" | "SeriesExec" | "UnnestExec")
 }
 
-/// The same plan, in which everything heavy yields at every batch and ends soon after `cancel`.
+/// The same plan, but its heavy operators yield at every batch and end soon after `cancel`.
 pub(crate) fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {
     if !is_heavy(plan.as_ref()) {
         return Ok(plan);
@@ -155,7 +157,7 @@ impl fmt::Display for Stop {
     }
 }
 
-// The stop is no part of what is computed.
+// Equality ignores the cancellation token, since it does not affect the expression's value.
 impl PartialEq for Stop {
     fn eq(&self, other: &Self) -> bool {
         self.inner.eq(&other.inner)
@@ -170,7 +172,7 @@ impl Hash for Stop {
     }
 }
 
-/// Runs a plan on the threads for heavy ones. Dropping the stream ends it at its next yield.
+/// Runs a plan on the threads for heavy plans. Dropping the stream ends the plan at its next yield.
 pub(crate) fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threads: &HeavyThreads) -> RowStream {
     let Some(threads) = threads.handle() else { return Box::pin(futures::stream::empty()) };
     let (sender, receiver) = mpsc::channel(BATCHES_MAX);
@@ -178,7 +180,7 @@ pub(crate) fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threa
         let mut rows = match execute_stream(plan, context) {
             Ok(rows) => rows,
             Err(error) => {
-                // Nobody listens once the statement ended.
+                // Fails if the statement has ended, when nobody reads the error.
                 let _ = sender.send(Err(error)).await;
                 return;
             }
@@ -199,7 +201,7 @@ pub(crate) fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threa
     }))
 }
 
-/// Aborted when nobody waits for it any more.
+/// A task that is aborted when it is dropped.
 struct Task(JoinHandle<()>);
 
 impl Drop for Task {
@@ -209,7 +211,7 @@ impl Drop for Task {
 }
 
 fn ended(error: &JoinError) -> SqlError {
-    // Arrow gives up where a batch's texts have more than 2 GiB: a long value stands in many rows of a join.
+    // Arrow panics if the texts of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
     if error.is_panic() && error.to_string().contains("offset overflow") {
         return SqlError::new("54000", "values of a batch of rows are too long together")
             .with_hint("Join fewer rows, or leave the long values out.");
@@ -241,7 +243,7 @@ mod tests {
         assert!(first.is_err(), "{sql}: too short to be stopped");
         cancel.cancel();
         drop(rows);
-        // Whoever comes next finds the threads free.
+        // The threads must be free for the next plans.
         let began = Instant::now();
         let next: Vec<_> = (0..THREADS)
             .map(|_| threads.handle().unwrap().spawn(async { std::thread::sleep(Duration::from_millis(10)) }))

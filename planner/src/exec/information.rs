@@ -1,4 +1,4 @@
-//! The views of `timescaledb_information` that need no jobs: columns in TimescaleDB's order (`sql/views.sql`).
+//! The views of `timescaledb_information`. Their columns are in TimescaleDB's order (`sql/views.sql`).
 
 use std::sync::Arc;
 
@@ -8,20 +8,24 @@ use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
 use meridian_proto::catalog::{Chunk, Hypertable, Table};
 use meridian_proto::compression::Compression;
+use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{ColumnId, SqlType};
 
+use super::access::role_name;
 use super::catalog::StatementCatalog;
+use super::catalog_functions::{JobView, job_errors, job_stats, jobs_view};
 use super::chunk_rows::{data_nodes_of, node_name};
 use super::relation::{INTERNAL, chunk_name};
 use super::virtual_table::{Row, VirtualTable, count, text, texts};
 use crate::error::SqlError;
 use crate::sql::types::row_schema;
 
-pub(super) const TIMESCALEDB_INFORMATION: &str = "timescaledb_information";
-
-/// Owner of all there is, until there are roles.
-const OWNER: &str = "meridian";
+pub(crate) const TIMESCALEDB_INFORMATION: &str = "timescaledb_information";
+/// Names of the views that `information_table` provides. Their OIDs depend on their positions, so new names must be
+/// added at the end.
+pub(crate) const INFORMATION_VIEWS: [&str; 8] =
+    ["hypertables", "dimensions", "chunks", "compression_settings", "data_nodes", "jobs", "job_stats", "job_errors"];
 
 type Columns = &'static [(&'static str, SqlType)];
 type Rows = fn(&StatementCatalog) -> Vec<Row>;
@@ -35,6 +39,9 @@ pub(super) fn information_table(catalog: &StatementCatalog, name: &str) -> Optio
         "compression_settings" => (COMPRESSION_SETTINGS.to_vec(), compression_settings),
         "data_nodes" => (with_lists(DATA_NODES, &["options"]), data_nodes),
         "chunks" => return Some(chunks(catalog)),
+        "jobs" => of_jobs(jobs_view()),
+        "job_stats" => of_jobs(job_stats()),
+        "job_errors" => of_jobs(job_errors()),
         _ => return None,
     };
     let catalog = catalog.clone();
@@ -44,14 +51,18 @@ pub(super) fn information_table(catalog: &StatementCatalog, name: &str) -> Optio
     }))
 }
 
-/// The columns, and lists of names behind them.
+fn of_jobs((columns, rows): JobView) -> (Vec<(&'static str, SqlType)>, Rows) {
+    (columns.to_vec(), rows)
+}
+
+/// Adds columns with lists of names after the others.
 fn with_lists(columns: Columns, lists: &[&'static str]) -> Vec<(&'static str, SqlType)> {
     let mut columns = columns.to_vec();
     columns.extend(lists.iter().map(|name| (*name, SqlType::Array(Box::new(SqlType::Text)))));
     columns
 }
 
-/// Every hypertable with its dimensions.
+/// All hypertables.
 fn of_hypertables(catalog: &StatementCatalog) -> Vec<Arc<Table>> {
     catalog.tables().into_iter().filter(|table| table.hypertable().is_some()).collect()
 }
@@ -83,20 +94,24 @@ const HYPERTABLES: Columns = &[
     ("replication_factor", SqlType::Int2),
 ];
 
+fn owner_of(catalog: &StatementCatalog, table: &Table) -> String {
+    role_name(&catalog.view, catalog.view.access(table.id.0).owner).unwrap_or_default()
+}
+
 fn hypertables(catalog: &StatementCatalog) -> Vec<Row> {
     let row = |table: &Arc<Table>| {
         let hypertable = table.hypertable()?;
         Some(vec![
             text(&table.namespace),
             text(&table.name),
-            text(OWNER),
+            text(owner_of(catalog, table)),
             small(1 + hypertable.space.len()),
             count(catalog.chunks_of(table).len() as u64),
             ScalarValue::Boolean(Some(hypertable.compression.is_some())),
             ScalarValue::Boolean(Some(true)),
             small(table.replication_factor.into()),
             texts(data_nodes_of(catalog, table)),
-            // There are no tablespaces.
+            // Tablespaces do not exist.
             ScalarValue::new_null_list(DataType::Utf8, true, 1),
         ])
     };
@@ -159,7 +174,7 @@ fn dimensions(catalog: &StatementCatalog) -> Vec<Row> {
     rows
 }
 
-/// Whole days as days, as TimescaleDB shows them.
+/// An interval with whole days as days, as TimescaleDB shows it.
 fn interval_of(us: i64) -> IntervalMonthDayNano {
     let (days, rest) = (us / US_PER_DAY, us % US_PER_DAY);
     match i32::try_from(days) {
@@ -216,7 +231,7 @@ fn data_nodes(catalog: &StatementCatalog) -> Vec<Row> {
             format!("dbname={}", catalog.database),
             format!("available={is_available}"),
         ];
-        vec![text(&node.name), text(OWNER), texts(options)]
+        vec![text(&node.name), text(BOOTSTRAP_NAME), texts(options)]
     };
     catalog.view.data_nodes().map(row).collect()
 }
@@ -242,7 +257,8 @@ fn chunks(catalog: &StatementCatalog) -> Arc<dyn TableProvider> {
     let is_compressed = CHUNKS.iter().position(|(name, _)| *name == "is_compressed");
     let catalog = catalog.clone();
     VirtualTable::provider(row_schema(&columns), move |looked_at| {
-        // Data nodes are asked only for what they alone know: the rest is there while one of them is down.
+        // Only whether a chunk is compressed must be asked from data nodes. All other columns are available even if a
+        // data node is down.
         let asks = is_compressed.is_some_and(|column| looked_at.contains(&column));
         chunk_rows(catalog.clone(), asks).boxed()
     })
@@ -262,7 +278,7 @@ async fn chunk_rows(catalog: StatementCatalog, asks: bool) -> Result<Vec<Row>, S
             None => None,
             Some(sizes) => match sizes.get(&chunk.id) {
                 Some(sizes) => Some(sizes.is_compressed),
-                // Dropped meanwhile.
+                // The chunk was dropped meanwhile.
                 None => continue,
             },
         };
@@ -297,7 +313,7 @@ fn chunk_row(
         ScalarValue::Boolean(is_compressed),
         NULL_TEXT,
         texts(chunk.in_sync.iter().map(|node| node_name(catalog, *node))),
-        // The catalog does not keep it.
+        // The catalog does not record this time.
         ScalarValue::TimestampMicrosecond(None, Some(Arc::from("UTC"))),
     ]
 }

@@ -1,5 +1,5 @@
-//! Scans of a plan that is kept. They know the table and their predicates with holes, and nothing of a statement: neither
-//! chunks nor where they lie nor a snapshot. Each statement fills them by its own view.
+//! Scans of cached plans. They know the table and their predicates with holes, but nothing of a single statement: no
+//! chunks, no nodes, no snapshot. Each statement adds these from its own catalog view.
 
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -19,25 +19,28 @@ use datafusion::physical_plan::{
 use meridian_fragment::ChunkScanExec;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::object::View;
 
 use super::catalog::{Found, StatementCatalog};
 use super::filled::filled;
 use super::table::{TableReader, leaf_of, predicates};
 use crate::error::SqlError;
+use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
+use crate::sql::identifiers::Objects;
 use crate::sql::plan::Relations;
 use crate::sql::set_function::SetCall;
 use crate::sql::statement::Name;
 
-/// What a statement fills a plan with.
+/// Values and table reader with which a statement fills a cached plan.
 #[derive(Debug)]
 pub(crate) struct Filling {
-    /// One per hole.
+    /// Values of the holes, by number.
     pub values: Vec<ScalarValue>,
     pub reader: TableReader,
 }
 
-/// A statement's catalog for a plan that is kept. It has tables only: what else a catalog offers is made for the one
+/// A statement's catalog while it plans for the cache. It offers only tables, because everything else depends on the
 /// statement.
 pub(crate) struct OpenCatalog<'a> {
     catalog: &'a StatementCatalog,
@@ -49,13 +52,21 @@ impl<'a> OpenCatalog<'a> {
         Self { catalog, found: Mutex::default() }
     }
 
-    /// The tables that were asked for, by the names that they were asked for by.
+    /// All tables that the plan uses, by the names in the query.
     pub(crate) fn into_found(self) -> Vec<(Name, Arc<Table>)> {
         self.found.into_inner().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Relations for OpenCatalog<'_> {
+    fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
+        self.catalog.check_read(schema, name)
+    }
+
+    fn of_owner(&self, _schema: Option<&str>, _name: &str) -> Option<Box<dyn Relations>> {
+        None
+    }
+
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         let Found::Stored(table) = self.catalog.resolve(&name)? else { return None };
@@ -67,8 +78,20 @@ impl Relations for OpenCatalog<'_> {
         Some(Arc::new(OpenTable { table, schema }))
     }
 
+    fn view(&self, _schema: Option<&str>, _name: &str) -> Option<View> {
+        None
+    }
+
     fn function(&self, _name: &str, _environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
         None
+    }
+
+    fn table_function(&self, _name: &str) -> Option<Arc<dyn TableProvider>> {
+        None
+    }
+
+    fn objects(&self) -> Arc<dyn Objects> {
+        Arc::new(Unnamed)
     }
 
     fn time_type(&self, relation: &str) -> Result<SqlType, SqlError> {
@@ -77,6 +100,20 @@ impl Relations for OpenCatalog<'_> {
 
     fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
         Err(SqlError::new("XX000", format!("the rows of {} are those of one statement", call.function.name())))
+    }
+}
+
+/// Refuses to look up objects. Their OIDs and names may change while a plan is cached.
+#[derive(Debug)]
+struct Unnamed;
+
+impl Objects for Unnamed {
+    fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {
+        Err(SqlError::new("XX000", format!("{} {name} is looked up by one statement", catalog_type.name())))
+    }
+
+    fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
+        Err(SqlError::new("XX000", format!("{} {oid} is named by one statement", catalog_type.name())))
     }
 }
 
@@ -103,11 +140,11 @@ impl TableProvider for OpenTable {
     async fn scan(
         &self,
         state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        // Plans differ by whether there is one partition or several, so the first statement tells how many.
+        // Plans for one partition differ from plans for several. The first statement determines the number.
         let Some(filling) = state.config().get_extension::<Filling>() else {
             return internal_err!("a plan that is kept is made without a filling");
         };
@@ -120,14 +157,14 @@ impl TableProvider for OpenTable {
     }
 }
 
-/// The leaf of a kept plan. It cannot run.
+/// The leaf of a cached plan. It must be filled before the plan can run.
 #[derive(Clone, Debug)]
 pub(crate) struct OpenScanExec {
     table: Arc<Table>,
     leaf: Arc<ChunkScanExec>,
-    /// Over all columns of the table.
+    /// Filters over all columns of the table.
     predicates: Vec<Arc<dyn PhysicalExpr>>,
-    /// Rows that are enough of each partition.
+    /// Number of rows that suffice from each partition.
     fetch: Option<usize>,
     properties: Arc<PlanProperties>,
 }
@@ -166,11 +203,11 @@ impl OpenScanExec {
     fn partitions_for(&self, filling: &Filling) -> Result<usize> {
         let predicates = self.filled_predicates(filling)?;
         let (_, targets) = filling.reader.targets(&self.table, &self.leaf, &predicates)?;
-        // What reads nothing is one empty partition.
+        // A scan without chunks has one empty partition.
         Ok(targets.targets.len().max(1))
     }
 
-    /// The scan of one statement. `None`: it has another number of partitions than the plan was made for.
+    /// The scan for one statement. `None` if it has another number of partitions than the plan was made for.
     pub(crate) fn fill(&self, filling: &Filling) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         let predicates = self.filled_predicates(filling)?;
         let (leaf, targets) = filling.reader.targets(&self.table, &self.leaf, &predicates)?;

@@ -1,4 +1,4 @@
-//! Which chunks a query can need: by the time range and by the space keys that its filters allow.
+//! Chooses the chunks that a query may need, by the time range and the space keys that its filters allow.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +15,7 @@ use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::slot::{cell_of, hash_array};
 use meridian_proto::{ChunkId, ColumnId, Epoch, NodeId, Refusal, ShardId, Slot, TimeUs};
 
-/// Chunks on one shard of one data node: one partition of a remote scan.
+/// Chunks on one shard of a data node, which are one partition of a remote scan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Target {
     pub node: NodeId,
@@ -23,10 +23,10 @@ pub(crate) struct Target {
     pub chunks: Vec<(ChunkId, Epoch)>,
 }
 
-/// What is left of a table after pruning.
+/// The chunks of a table that are left after pruning.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Targets {
-    /// By node and shard.
+    /// Targets, sorted by node and shard.
     pub targets: Vec<Target>,
     pub chunks_pruned: usize,
 }
@@ -37,7 +37,7 @@ impl Targets {
     }
 }
 
-/// Bounds of columns that predicates over a table's columns prove.
+/// Bounds of a table's columns that follow from the predicates.
 pub(crate) fn bounds(predicates: &[Arc<dyn PhysicalExpr>], schema: &SchemaRef) -> Vec<Bound> {
     let positions: Vec<usize> = (0..schema.fields().len()).collect();
     let of_type = |bound: &Bound| {
@@ -51,7 +51,8 @@ pub(crate) fn bounds(predicates: &[Arc<dyn PhysicalExpr>], schema: &SchemaRef) -
     predicates.iter().flat_map(of).collect()
 }
 
-/// Ends of bounds are inclusive: `time < midnight` ends just before, so that the next day's chunk is not touched.
+/// Moves the end of a bound for `<` and `>`, since bounds are inclusive. So `time < midnight` does not include the next
+/// day's chunk.
 fn without_excluded_end(mut bound: Bound, predicate: &Arc<dyn PhysicalExpr>) -> Bound {
     let Some(binary) = predicate.downcast_ref::<BinaryExpr>() else { return bound };
     let (value, op) = match (binary.left(), binary.right()) {
@@ -73,7 +74,7 @@ fn without_excluded_end(mut bound: Bound, predicate: &Arc<dyn PhysicalExpr>) -> 
     bound
 }
 
-/// Picks the chunks of `table` that may hold rows within `bounds` for which all of `predicates` are true.
+/// The chunks of `table` that may have rows within `bounds` that satisfy all `predicates`.
 pub(crate) fn prune(
     view: &CatalogView,
     table: &Table,
@@ -95,7 +96,7 @@ pub(crate) fn prune(
     Ok(Targets { targets, chunks_pruned: pruned })
 }
 
-/// Groups chunks by the shard that leads them.
+/// Groups chunks by the shard that is their primary.
 pub(crate) fn route<'a>(view: &CatalogView, chunks: impl Iterator<Item = &'a Chunk>) -> Result<Vec<Target>, Refusal> {
     let mut by_shard: BTreeMap<(NodeId, ShardId), Vec<(ChunkId, Epoch)>> = BTreeMap::new();
     for chunk in chunks {
@@ -108,7 +109,7 @@ pub(crate) fn route<'a>(view: &CatalogView, chunks: impl Iterator<Item = &'a Chu
     Ok(by_shard.into_iter().map(target).collect())
 }
 
-/// Least and greatest time, both inclusive.
+/// Minimum and maximum time, both inclusive; `None` without a limit.
 type TimeBound = (Option<TimeUs>, Option<TimeUs>);
 
 fn time_bound(table: &Table, bounds: &[Bound]) -> TimeBound {
@@ -136,7 +137,7 @@ fn overlaps(chunk: &Chunk, (min, max): TimeBound) -> bool {
     early_enough && late_enough
 }
 
-/// Per space dimension, the cells that the predicates leave; `None`: all.
+/// The cells of each space dimension that the predicates allow; `None` for all.
 fn allowed_cells(table: &Table, predicates: &[Arc<dyn PhysicalExpr>]) -> Vec<Option<Vec<u32>>> {
     let space = table.hypertable().map_or(&[][..], |hypertable| &hypertable.space);
     let allowed = |column: ColumnId, cells: u32| {
@@ -144,7 +145,7 @@ fn allowed_cells(table: &Table, predicates: &[Arc<dyn PhysicalExpr>]) -> Vec<Opt
         let column = table.schema.column(column)?;
         let values = predicates.iter().find_map(|predicate| allowed_values(predicate, position))?;
         let cell = |value: ScalarValue| {
-            // A literal of another type compares as its own type does; only where it casts exactly is the hash known.
+            // A literal of another type is compared in that type. Its hash is known only if it can be cast exactly.
             let value = value.cast_to(&column.sql_type.arrow()).ok()?;
             let array = value.to_array_of_size(1).ok()?;
             let hash = *hash_array(array.as_ref(), &column.sql_type)?.first()?;
@@ -155,7 +156,7 @@ fn allowed_cells(table: &Table, predicates: &[Arc<dyn PhysicalExpr>]) -> Vec<Opt
     space.iter().map(|dimension| allowed(dimension.column, dimension.cells)).collect()
 }
 
-/// The only values of the column for which the predicate can be true; `None`: not known.
+/// The only values of the column for which the predicate can be true; `None` if they are unknown.
 fn allowed_values(predicate: &Arc<dyn PhysicalExpr>, column: usize) -> Option<Vec<ScalarValue>> {
     let is_column = |expr: &Arc<dyn PhysicalExpr>| expr.downcast_ref::<Column>().is_some_and(|c| c.index() == column);
     let literal = |expr: &Arc<dyn PhysicalExpr>| expr.downcast_ref::<Literal>().map(|literal| literal.value().clone());
@@ -183,7 +184,7 @@ fn allowed_values(predicate: &Arc<dyn PhysicalExpr>, column: usize) -> Option<Ve
 
 fn slot_allowed(table: &Table, slot: Slot, allowed: &[Option<Vec<u32>>]) -> bool {
     let mut rest = slot.0;
-    // The first dimension is the slowest, so the last comes off first.
+    // Cells are numbered with the last dimension as the fastest, so it is decoded first.
     for (cells, allowed) in table.space_cells().iter().zip(allowed).rev() {
         let cell = rest % cells.max(&1);
         rest /= cells.max(&1);
@@ -209,8 +210,8 @@ pub(crate) mod tests {
 
     use super::*;
 
-    /// A hypertable `metrics (time timestamptz, host text, v double precision)`, 4 slots x 3 days on 2 nodes x 2 shards,
-    /// and a reference table `hosts (host text, rack bigint)`.
+    /// A hypertable `metrics (time timestamptz, host text, v double precision)` with 4 slots x 3 days on 2 nodes x 2
+    /// shards, and a reference table `hosts (host text, rack bigint)`.
     pub(crate) fn view() -> CatalogView {
         let mut nouns = vec![Noun::Table(metrics()), Noun::Table(hosts())];
         for id in [2, 3] {
@@ -269,6 +270,7 @@ pub(crate) mod tests {
             id: 1,
             time_column: ColumnId(1),
             chunk_interval_us: US_PER_DAY,
+            past_intervals: vec![],
             space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
             compression: None,
         });
@@ -290,6 +292,9 @@ pub(crate) mod tests {
             group: GroupId(1),
             replication_factor: 1,
             created: CatalogVersion(1),
+            constraints: vec![],
+            last_column: ColumnId(9),
+            generated: vec![],
         }
     }
 

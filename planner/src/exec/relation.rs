@@ -1,4 +1,4 @@
-//! What a `regclass` means: a table, or one of the chunks that hypertables consist of, by its name or OID.
+//! Resolves a `regclass` by name or OID to a table or a chunk of a hypertable.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use super::catalog::{Found, StatementCatalog};
 use crate::error::SqlError;
 use crate::sql::statement::Name;
 
-/// SQL schema of the chunks.
+/// The SQL schema of all chunks.
 pub(crate) const INTERNAL: &str = "_timescaledb_internal";
 
 #[derive(Clone, Debug)]
@@ -23,19 +23,19 @@ pub(crate) fn chunk_name(hypertable: &Hypertable, chunk: ChunkId) -> String {
     format!("_dist_hyper_{}_{chunk}_chunk", hypertable.id)
 }
 
-/// The name as a `regclass` is written while `search_path` does not name its schema.
+/// The chunk's name with its schema. A `regclass` is shown like this unless `search_path` includes the schema.
 pub(crate) fn qualified_chunk_name(hypertable: &Hypertable, chunk: ChunkId) -> String {
     format!("{INTERNAL}.{}", chunk_name(hypertable, chunk))
 }
 
-/// Hypertable and chunk of such a name.
+/// The hypertable's and chunk's numbers in a chunk's name.
 fn parse_chunk_name(name: &str) -> Option<(u32, ChunkId)> {
     let (hypertable, chunk) = name.strip_prefix("_dist_hyper_")?.strip_suffix("_chunk")?.split_once('_')?;
     Some((hypertable.parse().ok()?, ChunkId(chunk.parse().ok()?)))
 }
 
 impl Relation {
-    /// Without its schema, as messages name it.
+    /// The name without its schema, as in messages.
     pub(crate) fn name(&self) -> String {
         match self {
             Self::Table(table) => table.name.clone(),
@@ -48,7 +48,7 @@ impl Relation {
 
 impl StatementCatalog {
     /// # Errors
-    /// 42P01 when there is none, 42602 for what is no name.
+    /// 42P01 if there is no such relation, 42602 if the text is not a valid name.
     pub(crate) fn relation(&self, text: &str) -> Result<Relation, SqlError> {
         if let Ok(oid) = text.trim().parse::<u32>() {
             return self.relation_by_oid(oid);
@@ -70,7 +70,8 @@ impl StatementCatalog {
 
     fn chunk_by_name(&self, name: &str) -> Option<Relation> {
         let (_, id) = parse_chunk_name(name)?;
-        // The name that it has, and no other that reads the same, such as one with leading zeros.
+        // Compared with the chunk's real name. Others could be parsed to the same numbers, such as one with leading
+        // zeros.
         self.chunk(self.view.chunk(id)?).filter(|relation| relation.name() == name)
     }
 
@@ -81,10 +82,10 @@ impl StatementCatalog {
         is_there.then(|| Relation::Chunk(table, Arc::clone(chunk)))
     }
 
-    /// The hypertable that a name means.
+    /// Finds the hypertable with this name.
     ///
     /// # Errors
-    /// TS001 for another table.
+    /// TS001 for a table that is not a hypertable.
     pub(crate) fn hypertable(&self, text: &str) -> Result<Arc<Table>, SqlError> {
         match self.relation(text)? {
             Relation::Table(table) if table.hypertable().is_some() => Ok(table),
@@ -96,7 +97,7 @@ impl StatementCatalog {
         }
     }
 
-    /// The chunks of a table in the order in which they were made.
+    /// The chunks of a table in the order of their creation.
     pub(crate) fn chunks_of(&self, table: &Table) -> Vec<Arc<Chunk>> {
         let active = self.view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active);
         let mut chunks: Vec<_> = active.cloned().collect();
@@ -104,7 +105,7 @@ impl StatementCatalog {
         chunks
     }
 
-    /// All tables by schema and name.
+    /// All tables, sorted by schema and name.
     pub(crate) fn tables(&self) -> Vec<Arc<Table>> {
         self.all().into_values().map(|found| self.table_of(&found)).collect()
     }

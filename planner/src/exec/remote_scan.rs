@@ -1,4 +1,5 @@
-//! The leaf of a gateway's plan: one partition per (data node, shard), each running the same fragment over its chunks.
+//! The leaf of a gateway's plan. It has one partition for each shard of a data node. All partitions run the same
+//! fragment, each over its own chunks.
 
 use std::fmt;
 use std::sync::Arc;
@@ -20,7 +21,7 @@ use meridian_proto::catalog::Table;
 use super::prune::Targets;
 use super::source::{FragmentSource, PlannedFragment, Traffic};
 
-/// Immutable but for what it counts while it runs.
+/// A scan on data nodes. Immutable except for its counters.
 #[derive(Debug)]
 pub(crate) struct RemoteScanExec {
     table: Arc<Table>,
@@ -28,14 +29,14 @@ pub(crate) struct RemoteScanExec {
     fragment: Arc<PlannedFragment>,
     source: Arc<dyn FragmentSource>,
     properties: Arc<PlanProperties>,
-    /// Whether another leaf than the plain scan may be chosen.
+    /// Whether specialized leaves may replace the plain scan.
     leaves: bool,
-    /// One per partition.
+    /// Counters for each partition.
     traffic: Vec<Arc<Traffic>>,
 }
 
 impl RemoteScanExec {
-    /// `fragment`: a plan over a chunk scan of one partition. There must be at least one target.
+    /// `fragment` is a plan over a chunk scan with one partition. There must be at least one target.
     pub(crate) fn try_new(
         table: Arc<Table>,
         targets: Arc<Targets>,
@@ -52,7 +53,7 @@ impl RemoteScanExec {
             EmissionType::Incremental,
             Boundedness::Bounded,
         )
-        // It awaits the network; no operator has to be put above it to give way.
+        // The scan awaits the network, so DataFusion need not add an operator that yields.
         .with_scheduling_type(SchedulingType::Cooperative);
         let traffic = targets.targets.iter().map(|_| Arc::default()).collect();
         Ok(Self {
@@ -162,7 +163,7 @@ impl ExecutionPlan for RemoteScanExec {
         false
     }
 
-    /// Each shard stops after `limit` rows.
+    /// Limits each shard to `limit` rows.
     fn with_fetch(&self, limit: Option<usize>) -> Option<Arc<dyn ExecutionPlan>> {
         let limit = limit?;
         let fragment = Arc::new(LocalLimitExec::new(Arc::clone(self.fragment()), limit));

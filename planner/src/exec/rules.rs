@@ -1,4 +1,4 @@
-//! Rules on physical plans, one per file. They come after all of DataFusion's.
+//! Rules on physical plans, one in each file. They run after all of DataFusion's rules.
 
 use std::sync::Arc;
 
@@ -11,13 +11,13 @@ pub(crate) mod merge_sorted;
 pub(crate) mod push_down;
 pub(crate) mod top_buckets;
 
-/// All of them. `leaves`: whether other operators and leaves may do what DataFusion's and the plain scan would.
+/// Applies all rules. `leaves` allows operators and leaves of our own in place of DataFusion's and the plain scan.
 pub(crate) fn distribute(plan: Arc<dyn ExecutionPlan>, leaves: bool) -> Result<Arc<dyn ExecutionPlan>> {
     let plan = if leaves { first_rows::first_rows(plan)? } else { plan };
     after_push_down(push_down::push_down(plan)?)
 }
 
-/// Those that look at what stands in fragments.
+/// Applies the rules that depend on the operators within fragments.
 pub(crate) fn after_push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     merge_sorted::merge_sorted(top_buckets::top_buckets(plan)?)
 }

@@ -1,4 +1,5 @@
-//! Where a remote scan gets its rows: a fragment is sent to the shard that leads its chunks, rows come back as a stream.
+//! The source of a remote scan's rows. A fragment is sent to the shard that is the primary of its chunks. Rows come
+//! back as a stream.
 
 use std::fmt;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -21,15 +22,16 @@ use tracing::debug;
 use super::prune::{Target, route};
 use crate::sql::errors::external;
 
-/// How long a fragment is sent again by newer views before the client hears of it.
+/// How long a fragment that reached the wrong node is retried with newer catalog views. After that the client gets the
+/// error.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
 const ROUTE_PAUSE: Duration = Duration::from_millis(50);
 
-/// A fragment that was planned, in the forms in which data nodes take it.
+/// A planned fragment, in the forms that data nodes accept.
 #[derive(Debug)]
 pub(crate) struct PlannedFragment {
     plan: Arc<dyn ExecutionPlan>,
-    /// Once a data node elsewhere was sent it.
+    /// The encoded plan, created when it is first sent to another process.
     encoded: OnceLock<Bytes>,
 }
 
@@ -52,7 +54,7 @@ impl Fragment for PlannedFragment {
         if let Some(bytes) = self.encoded.get() {
             return Ok(bytes.clone());
         }
-        // Its operators are allowed, or it would not have been cut off: it nests too deeply.
+        // Only allowed operators are moved into fragments. So encoding fails only if the plan is nested too deeply.
         let bytes = encode(&self.plan).map_err(|error| Refusal::Statement {
             sqlstate: "54001".to_owned(),
             message: format!("statement too complex: {}", error.strip_backtrace()),
@@ -63,7 +65,8 @@ impl Fragment for PlannedFragment {
 
 /// Runs fragments.
 pub(crate) trait FragmentSource: fmt::Debug + Send + Sync {
-    /// Rows of the fragment over the target's chunks. Dropping the stream ends it there, too.
+    /// Runs the fragment over the target's chunks, and returns its rows. Dropping the stream also ends the fragment on
+    /// the data node.
     fn open(
         &self,
         target: Target,
@@ -73,7 +76,7 @@ pub(crate) trait FragmentSource: fmt::Debug + Send + Sync {
     ) -> BoxStream<'static, Result<RecordBatch>>;
 }
 
-/// What came over the wire for one partition.
+/// Counters of the data received for one partition.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic {
     pub rows: AtomicU64,
@@ -106,17 +109,17 @@ impl Traffic {
     }
 }
 
-/// What a statement reads: its snapshot, and what its own transaction staged before it.
+/// The data that a statement can read: its snapshot, and rows that its own transaction staged earlier.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct ReadStamp {
     pub snapshot: Ts,
     pub version: CatalogVersion,
     pub own: Option<(TransactionId, CommandId)>,
-    /// Identifies the statement on its gateway, for logs.
+    /// Number of the statement on its gateway, for logs.
     pub query: u64,
 }
 
-/// The data nodes of the cluster.
+/// Runs fragments on the cluster's data nodes.
 #[derive(Clone)]
 pub(crate) struct ClusterSource {
     pub cluster: Cluster,
@@ -157,16 +160,16 @@ impl FragmentSource for ClusterSource {
     }
 }
 
-/// One partition while it runs.
+/// A running partition.
 struct Run {
     source: ClusterSource,
     fragment: Arc<PlannedFragment>,
     schema: SchemaRef,
     traffic: Arc<Traffic>,
-    /// To be sent: at first, and when it is routed again.
+    /// Target to which the fragment must be sent, at the start or after a change of the route.
     waiting: Option<Target>,
     current: Option<Current>,
-    /// Of the attempts since the last answer.
+    /// End of the retries since the last successful answer.
     deadline: Option<Instant>,
 }
 
@@ -193,7 +196,7 @@ impl Run {
                 }
                 Ok(Some(ScanPart::Rows(batch))) => {
                     self.traffic.note_rows(batch.num_rows(), current.stream.bytes() - bytes);
-                    // An empty batch shows nothing to anybody, so the fragment may still be run again.
+                    // An empty batch has no visible effect, so the fragment may still be retried.
                     current.has_returned |= batch.num_rows() > 0;
                     self.current = Some(current);
                     return Ok(Some(batch));
@@ -204,7 +207,7 @@ impl Run {
                     self.deadline = None;
                 }
                 Err(refusal) => {
-                    // Rows that went out cannot be taken back: only a fragment that returned nothing runs again.
+                    // Returned rows cannot be taken back, so only a fragment that has returned none is retried.
                     if current.has_returned || !refusal.is_routing() {
                         return Err(refusal);
                     }
@@ -227,7 +230,7 @@ impl Run {
         }
     }
 
-    /// Puts the target's chunks back by the newest view (R2: routes are always the newest).
+    /// Finds the target's chunks in the newest catalog view, since routes must always be the newest (R2).
     async fn route_again(&mut self, target: Target, refusal: Refusal) -> Result<(), Refusal> {
         let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
         if Instant::now() >= deadline {
@@ -245,7 +248,8 @@ impl Run {
             chunks.push(Arc::clone(chunk));
         }
         let mut targets = route(&view, chunks.iter().map(AsRef::as_ref))?;
-        // Whole aggregates and limits hold for one partition: a fragment may follow its chunks, but not be cut in two.
+        // Aggregates and limits are computed for a whole partition. So a fragment may follow its chunks to another
+        // shard, but cannot be split.
         if targets.len() > 1 {
             return Err(Refusal::Unavailable("chunks moved apart while the statement ran".to_owned()));
         }
@@ -253,10 +257,10 @@ impl Run {
         Ok(())
     }
 
-    /// The plan is put in, or handed over, when it is known where to.
+    /// The request without the plan. The plan is added later, either encoded or as an object, depending on the node.
     fn request(&self, target: &Target) -> wire::ScanRequest {
         let stamp = self.source.stamp;
-        // A chunk's epoch may come from a view that is newer than the statement's.
+        // The epochs of chunks may come from a newer view than the statement's.
         let version = stamp.version.max(self.source.cluster.catalog.current().version());
         wire::ScanRequest {
             wire_version: WIRE_VERSION,

@@ -16,12 +16,13 @@ use super::texts::{Texts, texts_of};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::outcome::RowStream;
+use crate::panics::caught;
 use crate::sql::errors::canceled;
 
-/// How long a client may leave rows that it was given before its statement's turn goes to another one.
+/// How long a client may leave received rows without asking for more. After that, another statement gets the turn.
 const UNASKED_MAX: Duration = Duration::from_millis(200);
 
-/// Waits for `work`, but no longer than until the statement is cancelled; the work is dropped then.
+/// Awaits `work`, but drops it when the statement is cancelled.
 pub(crate) async fn cancellable<T, E: Into<SqlError>>(
     cancel: &CancellationToken,
     work: impl Future<Output = Result<T, E>>,
@@ -37,7 +38,7 @@ pub(crate) fn check(cancel: &CancellationToken) -> Result<(), SqlError> {
     if cancel.is_cancelled() { Err(canceled()) } else { Ok(()) }
 }
 
-/// Starts a plan. Dropping the stream ends it everywhere, cancelling ends it with 57014.
+/// Starts a plan. Dropping the stream ends the plan on all nodes. Cancelling ends the stream with 57014.
 pub(crate) fn start(
     plan: Arc<dyn ExecutionPlan>,
     gateway: &Arc<GatewayContext>,
@@ -60,8 +61,8 @@ fn run(plan: Arc<dyn ExecutionPlan>, gateway: &GatewayContext, texts: Texts) -> 
     })
 }
 
-/// Runs a plan that holds long texts when its turn comes. The turn ends with the rows, or when the client does not ask for
-/// more of them: one that takes its time holds up nobody.
+/// Runs a plan with long texts when it gets a turn, since few such plans may run at once. The turn ends with the rows,
+/// or when the client stops asking for more. So a slow client blocks nobody.
 fn in_turn(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> RowStream {
     let begin = async move {
         let permit = Arc::clone(&gateway.turns).acquire_owned().await.map_err(|_| canceled())?;
@@ -78,10 +79,10 @@ fn in_turn(plan: Arc<dyn ExecutionPlan>, gateway: Arc<GatewayContext>) -> RowStr
     stream::once(begin).try_flatten().boxed()
 }
 
-/// Of a statement that holds long texts.
+/// The turn of a statement with long texts.
 struct Turn {
     permit: Mutex<Option<OwnedSemaphorePermit>>,
-    /// Rows asked for and handed out: odd while they are waited for.
+    /// Number of requests for rows plus number of answers. It is odd while a request is waiting.
     steps: AtomicU64,
 }
 
@@ -105,18 +106,18 @@ fn with_cancel(rows: RowStream, cancel: CancellationToken) -> RowStream {
         let next = tokio::select! {
             biased;
             () = cancel.cancelled() => Some(Err(canceled())),
-            next = rows.next() => next,
+            next = caught(async { Ok(rows.next().await) }) => next.unwrap_or_else(|panicked| Some(Err(panicked))),
         };
         match next {
             Some(Ok(batch)) => Some((Ok(batch), Some((rows, cancel)))),
-            // The first error ends it, and drops what still runs.
+            // The stream ends after its first error, and drops everything that still runs.
             Some(Err(error)) => Some((Err(error), None)),
             None => None,
         }
     }))
 }
 
-/// Rows that are there already.
+/// A stream of rows that are in memory already.
 pub(crate) fn ready(batch: RecordBatch) -> RowStream {
     Box::pin(stream::once(async move { Ok(batch) }))
 }
@@ -133,6 +134,17 @@ mod tests {
         tokio::spawn(async move { cancel.cancel() });
         let error = rows.next().await.unwrap().unwrap_err();
         assert_eq!(error.sqlstate, "57014");
+        assert!(rows.next().await.is_none());
+    }
+
+    #[tokio::test]
+    async fn a_stream_that_panics_ends_with_an_error() {
+        fn broken() -> Result<RecordBatch, SqlError> {
+            std::panic::panic_any("string array")
+        }
+        let rows: RowStream = Box::pin(stream::once(async { broken() }));
+        let mut rows = with_cancel(rows, CancellationToken::new());
+        assert_eq!(rows.next().await.unwrap().unwrap_err().sqlstate, "XX000");
         assert!(rows.next().await.is_none());
     }
 }

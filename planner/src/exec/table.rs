@@ -21,17 +21,18 @@ use super::remote_scan::RemoteScanExec;
 use super::source::FragmentSource;
 use crate::sql::errors::external;
 
-/// How one statement reads tables: the view it plans by, the source it reads from.
+/// Reads tables for one statement: the catalog view for planning, and the source of the rows.
 #[derive(Clone, Debug)]
 pub(crate) struct TableReader {
     pub view: Arc<CatalogView>,
     pub source: Arc<dyn FragmentSource>,
-    /// Whether it may read by other leaves than the plain scan.
+    /// Whether specialized leaves may replace the plain scan.
     pub leaves: bool,
 }
 
 impl TableReader {
-    /// What of the table `leaf` has to read. It gets the bounds that the predicates prove.
+    /// Finds the chunks of a table that must be read. Returns them with `leaf`, completed by the bounds that follow
+    /// from the predicates.
     pub(super) fn targets(
         &self,
         table: &Table,
@@ -43,7 +44,7 @@ impl TableReader {
         Ok((leaf, targets))
     }
 
-    /// `fetch`: how many rows are enough of each target.
+    /// Scans the chunks. `fetch` is the number of rows that suffice from each target.
     pub(super) fn scan(
         &self,
         table: &Arc<Table>,
@@ -65,7 +66,7 @@ impl TableReader {
     }
 }
 
-/// One statement's look at a table.
+/// A table for the queries of one statement.
 #[derive(Debug)]
 pub(crate) struct MeridianTable {
     table: Arc<Table>,
@@ -80,13 +81,13 @@ impl MeridianTable {
     }
 }
 
-/// The leaf of a scan that DataFusion asks for, as yet without bounds.
-pub(super) fn leaf_of(table: &Table, schema: &SchemaRef, projection: Option<&Vec<usize>>) -> Result<ChunkScanExec> {
-    let projection = projection.cloned().unwrap_or_else(|| (0..schema.fields().len()).collect());
+/// The leaf for a scan by DataFusion, without bounds.
+pub(super) fn leaf_of(table: &Table, schema: &SchemaRef, projection: Option<&[usize]>) -> Result<ChunkScanExec> {
+    let projection = projection.map_or_else(|| (0..schema.fields().len()).collect(), <[usize]>::to_vec);
     ChunkScanExec::try_new(table.id, table.schema.version, Arc::clone(schema), projection, vec![])
 }
 
-/// The filters of a scan as predicates over all columns of its table.
+/// Converts the filters of a scan to predicates over all columns of its table.
 pub(super) fn predicates(
     state: &dyn Session,
     schema: &SchemaRef,
@@ -108,14 +109,15 @@ impl TableProvider for MeridianTable {
     }
 
     fn supports_filters_pushdown(&self, filters: &[&Expr]) -> Result<Vec<TableProviderFilterPushDown>> {
-        // Chunks and segments are pruned by them; the filter stays in the plan, and moves into the fragment later.
+        // Inexact: the filters only prune chunks and segments. So they also stay in the plan, and move into the
+        // fragment later.
         Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
     }
 
     async fn scan(
         &self,
         state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {

@@ -1,11 +1,15 @@
-//! Queries over tables in memory: planned as a session plans them, their fragments encoded, decoded and run as a shard
-//! runs them.
+//! Tests queries over tables in memory. They are planned as by a session. Their fragments are encoded, decoded and
+//! executed as on a shard.
 
+mod catalogs;
 mod chunks;
 mod dialect;
 mod first_rows;
+mod gaps;
+mod jobs;
 mod plans;
 mod sorted;
+mod summaries;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::sync::{Arc, Mutex};
@@ -27,10 +31,12 @@ use meridian_client::cluster::split::split;
 use meridian_client::cluster::{CatalogView, ChunkSizes, Fragment, Maintained, Maintenance};
 use meridian_fragment::{ChunkScanExec, ChunkSource, SortColumn, Want, decode, leaf_of, task_context};
 use meridian_pgtypes::Encoder;
+use meridian_proto::command::{Command, Reply};
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::{ChunkId, Refusal, SqlType, TableId};
+use meridian_proto::{ChunkId, JobId, Refusal, SqlType, TableId};
 
-use super::catalog::{Overlay, StatementCatalog};
+use super::catalog::{NamedTables, Overlay, StatementCatalog};
+use super::gap_fill::Planner;
 use super::prune::Target;
 use super::prune::tests::view;
 use super::rules::distribute;
@@ -45,7 +51,7 @@ use crate::sql::parse::parse;
 use crate::sql::plan::{Planning, base_state, bind, output_columns};
 use crate::sql::statement::Statement;
 
-/// Shards in memory. Remembers how many rows each fragment returned.
+/// Shards in memory, which record the number of rows that each fragment returned.
 #[derive(Debug)]
 struct MemorySource {
     view: Arc<CatalogView>,
@@ -109,7 +115,7 @@ impl FragmentSource for MemorySource {
     }
 }
 
-/// Chunks of 40 rows and 1000 bytes, which compression makes 250. Nothing comes after it.
+/// All chunks have 40 rows and 1000 bytes, or 250 bytes when they are compressed.
 impl Upkeep for MemorySource {
     fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>> {
         let compressed = Arc::clone(&self.compressed);
@@ -124,6 +130,15 @@ impl Upkeep for MemorySource {
             Ok(Maintained { changed, was_compressed })
         }
         .boxed()
+    }
+
+    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>> {
+        let reply = match command {
+            Command::DropChunks { chunks, .. } => Reply::Chunks(chunks),
+            Command::AllocateJob => Reply::Job(JobId(1000)),
+            _ => Reply::Done,
+        };
+        async move { Ok(reply) }.boxed()
     }
 
     fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>> {
@@ -149,7 +164,7 @@ pub(crate) struct Bench {
     pub(crate) environment: Arc<Environment>,
 }
 
-/// Columns and rows as texts.
+/// The columns of a result, and its rows as texts.
 pub(crate) type Answer = (Vec<OutputColumn>, Vec<Vec<String>>);
 
 impl Bench {
@@ -165,7 +180,9 @@ impl Bench {
         ]);
         let (returned, compressed) = (Mutex::default(), Arc::default());
         let source = Arc::new(MemorySource { view: Arc::clone(&view), tables, returned, compressed });
+        let environment = environment(zone);
         let catalog = StatementCatalog {
+            actor: Arc::new(crate::exec::access::Actor::superuser()),
             view,
             overlay: Arc::new(Overlay::default()),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
@@ -173,9 +190,13 @@ impl Bench {
             database: "meridian".to_owned(),
             searches_public: true,
             leaves: true,
+            settings: Arc::clone(&environment.settings),
+            activity: Arc::default(),
+            named: NamedTables::default(),
+            deferred: None,
         };
-        let base = base_state(Arc::new(RuntimeEnv::default()));
-        Self { base, catalog, source, zone: zone.to_owned(), environment: environment(zone) }
+        let base = base_state(Arc::new(RuntimeEnv::default()), Arc::new(Planner));
+        Self { base, catalog, source, zone: zone.to_owned(), environment }
     }
 
     fn plan(&self, sql: &str) -> Result<(Vec<OutputColumn>, Arc<dyn ExecutionPlan>), SqlError> {
@@ -204,7 +225,7 @@ impl Bench {
         Ok((columns, distribute(runtime.block_on(physical)?, self.catalog.leaves)?))
     }
 
-    /// As a new plan answers, with which a kept one has to agree.
+    /// The result of a new plan. Checks that a cached plan returns the same.
     pub(crate) fn rows(&self, sql: &str) -> Result<Answer, SqlError> {
         let answer = self.rows_by_new_plan(sql);
         check_kept(self, sql, &answer);
@@ -242,7 +263,7 @@ impl Bench {
         Ok((columns, rows))
     }
 
-    /// Rows as `a|b`, as psql prints them with -At.
+    /// Rows in the format `a|b`, as psql prints them with -At.
     fn texts(&self, sql: &str) -> Vec<String> {
         match self.rows(sql) {
             Ok((_, rows)) => rows.into_iter().map(|row| row.join("|")).collect(),
@@ -258,7 +279,7 @@ impl Bench {
     }
 }
 
-/// One row an hour and host; `v` is the hour plus the host's number.
+/// One row for each hour and host. `v` is the hour plus the host's number.
 fn metrics(view: &CatalogView) -> RecordBatch {
     let table = view.table_by_name("public", "metrics").unwrap();
     let (mut times, mut hosts, mut values) = (vec![], vec![], vec![]);

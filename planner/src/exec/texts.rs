@@ -1,9 +1,9 @@
-//! Plans that hold texts, whose size nothing bounds: they have smaller batches, and those that hold long ones take turns.
+//! Plans whose operators store texts, which may have any length. Such plans use smaller batches. Plans with long texts
+//! also take turns.
 //!
-//! What an operator makes up before it hands it on, and what a merge of spilled runs holds of each run, is counted in
-//! batches, whatever a row weighs: 8192 rows with texts of 2 KB are 16 MiB, at ten places of one plan. And the less memory
-//! each of many statements has, the shorter are the runs that it spills and the more often they are merged: forty at once
-//! fill a disk where forty in turn need none.
+//! Operators measure their buffers in batches, not in bytes. 8192 rows with texts of 2 KB are 16 MiB, and one plan may
+//! have ten such buffers. If many statements run at once, each has less memory. So it spills shorter runs, and merges
+//! them more often. Forty such statements together filled a disk, whereas in turn they needed none.
 
 use std::sync::Arc;
 
@@ -14,24 +14,24 @@ use meridian_proto::catalog::{Table, TableKind};
 
 use super::remote_scan::RemoteScanExec;
 
-/// Of plans that hold texts.
+/// Number of rows in a batch of plans that store texts.
 pub(crate) const TEXT_BATCH_ROWS: usize = 1024;
-/// Memory of statements for which one of them may hold long texts at a time.
+/// Memory per turn: one plan with long texts may run for each 32 MiB of the statements' memory.
 pub(crate) const TURN_BYTES: usize = 32 << 20;
 
-/// Rows that a sort with a limit may keep for little.
+/// Maximum LIMIT of a sort that counts as storing few rows.
 const SHORT_ROWS_MAX: usize = 10_000;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Texts {
-    /// No operator of the plan holds rows with texts, or puts such rows together anew.
+    /// No operator of the plan stores or rebuilds rows with texts.
     None,
-    /// Few or known ones: names of series, and the first rows of a sort.
+    /// Texts are few or short: names of series, or the first rows of a sort.
     Short,
     Long,
 }
 
-/// What the operators of this plan hold.
+/// The kind of texts that the operators of a plan store.
 pub(crate) fn texts_of(plan: &dyn ExecutionPlan) -> Texts {
     let children = plan.children();
     let is_text = |child: &&Arc<dyn ExecutionPlan>| has_texts(&child.schema());
@@ -44,12 +44,12 @@ pub(crate) fn texts_of(plan: &dyn ExecutionPlan) -> Texts {
     }
 }
 
-/// What an operator holds if its rows have texts.
+/// The kind of texts that an operator stores if its rows have texts.
 fn holds(plan: &dyn ExecutionPlan) -> Texts {
     let name = plan.name();
     match name {
         "SortExec" if plan.fetch().is_some_and(|rows| rows <= SHORT_ROWS_MAX) => Texts::Short,
-        "RepartitionExec" | "SortPreservingMergeExec" => Texts::Short,
+        "GapFillExec" | "RepartitionExec" | "SortPreservingMergeExec" => Texts::Short,
         "AggregateExec" | "SortExec" => Texts::Long,
         _ if name.ends_with("JoinExec") || name.ends_with("WindowAggExec") => Texts::Long,
         _ => Texts::None,
@@ -68,7 +68,7 @@ fn is_text(data_type: &DataType) -> bool {
     }
 }
 
-/// Whether a hypertable's texts come up to here, other than those that tell its series apart.
+/// Whether the plan reads texts of a hypertable other than the names of its series.
 fn reads_long_texts(plan: &dyn ExecutionPlan) -> bool {
     match plan.downcast_ref::<RemoteScanExec>() {
         Some(scan) => {
@@ -80,7 +80,8 @@ fn reads_long_texts(plan: &dyn ExecutionPlan) -> bool {
     }
 }
 
-/// Reference tables are small.
+/// Whether a column has short texts, because it identifies series or belongs to a reference table. Reference tables are
+/// small.
 fn names_series(table: &Table, column: &str) -> bool {
     let TableKind::Hypertable(hypertable) = &table.kind else { return true };
     let is_named = |id: &ColumnId| table.schema.column(*id).is_some_and(|known| known.name == column);

@@ -1,13 +1,14 @@
-//! Functions about chunks as a whole, which ask their data nodes: `compress_chunk`, `decompress_chunk`,
-//! `recompress_chunk`, `hypertable_size`, `approximate_row_count`. They are asynchronous, and run where a plan has them.
+//! Functions about whole chunks, which ask data nodes: `compress_chunk`, `decompress_chunk`, `recompress_chunk`,
+//! `hypertable_size`, `approximate_row_count`. They are asynchronous functions, and may occur anywhere in a plan.
 
 use std::collections::BTreeMap;
 use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, PoisonError};
+use std::time::Duration;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, StringArray};
-use arrow::datatypes::{DataType, Int32Type, Int64Type};
+use arrow::datatypes::{DataType, Int32Type, Int64Type, UInt32Type};
 use async_trait::async_trait;
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
@@ -18,26 +19,35 @@ use futures::future::BoxFuture;
 use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::{ChunkSizes, Maintained, Maintenance};
 use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::command::{Command, Reply};
 use meridian_proto::{ChunkId, Refusal, SqlType};
+use tokio::time::Instant;
 
 use super::catalog::StatementCatalog;
 use super::relation::{Relation, qualified_chunk_name};
 use super::source::ClusterSource;
+use super::system::StatementObjects;
 use crate::error::SqlError;
 use crate::outcome::Notice;
 use crate::sql::calls::{hidden_name, no_such_function};
+use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
+use crate::sql::identifiers::Objects;
 
-/// Chunks of one statement that are rewritten at a time. Those that follow one another mostly lie on other shards.
+/// Number of chunks that a statement rewrites at the same time. Consecutive chunks are mostly on different shards.
 const CHUNKS_AT_A_TIME: usize = 8;
+/// Maximum wait for the catalog to take a change.
+const PROPOSE_WAIT: Duration = Duration::from_secs(15);
 
-/// Who does it.
+/// Rewrites and measures chunks on their data nodes, and changes the catalog.
 pub(crate) trait Upkeep: fmt::Debug + Send + Sync {
     fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>>;
 
-    /// Of the chunks that are there.
+    /// Sizes of these chunks. Chunks that no longer exist are left out.
     fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>>;
+
+    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>>;
 }
 
 impl Upkeep for ClusterSource {
@@ -50,14 +60,25 @@ impl Upkeep for ClusterSource {
         let cluster = self.cluster.clone();
         async move { cluster.sizes_of(&chunks).await }.boxed()
     }
+
+    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>> {
+        let cluster = self.cluster.clone();
+        async move { Ok(cluster.meta.propose(command, Instant::now() + PROPOSE_WAIT).await?.0) }.boxed()
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {
     Maintain(MaintenanceCall),
     HypertableSize,
+    /// `pg_table_size` or a similar function, by name.
+    RelationSize(&'static str),
     ApproximateRowCount,
 }
+
+/// Functions that return the size of any relation. Indexes are part of the chunks' files, so all of these return the
+/// same number.
+const RELATION_SIZES: [&str; 3] = ["pg_relation_size", "pg_table_size", "pg_total_relation_size"];
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum MaintenanceCall {
@@ -66,13 +87,14 @@ enum MaintenanceCall {
     Recompress,
 }
 
-/// The function of that name for a statement, if it is one of these.
+/// The function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
     let kind = match name {
         "compress_chunk" => Kind::Maintain(MaintenanceCall::Compress),
         "decompress_chunk" => Kind::Maintain(MaintenanceCall::Decompress),
         "hypertable_size" => Kind::HypertableSize,
         "approximate_row_count" => Kind::ApproximateRowCount,
+        _ if RELATION_SIZES.contains(&name) => Kind::RelationSize(RELATION_SIZES.into_iter().find(|n| *n == name)?),
         _ if name == hidden_name("recompress_chunk") => Kind::Maintain(MaintenanceCall::Recompress),
         _ => return None,
     };
@@ -90,6 +112,7 @@ impl Kind {
             Self::Maintain(MaintenanceCall::Decompress) => "decompress_chunk",
             Self::Maintain(MaintenanceCall::Recompress) => "recompress_chunk",
             Self::HypertableSize => "hypertable_size",
+            Self::RelationSize(name) => name,
             Self::ApproximateRowCount => "approximate_row_count",
         }
     }
@@ -129,9 +152,10 @@ impl ScalarUDFImpl for ChunkFunction {
     }
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        // A regclass is a text or an OID here; a parameter without a type becomes a text.
+        // A `regclass` arrives as a text or an OID. A parameter without a type becomes a text.
         let is_relation = |t: &DataType| {
-            matches!(t, DataType::Utf8 | DataType::Utf8View | DataType::Int32 | DataType::Int64 | DataType::Null)
+            use DataType::{Int32, Int64, Null, UInt32, Utf8, Utf8View};
+            matches!(t, Utf8 | Utf8View | Int32 | Int64 | UInt32 | Null)
         };
         let is_flag = |t: &DataType| matches!(t, DataType::Boolean | DataType::Utf8 | DataType::Null);
         let fit = types.first().is_some_and(is_relation) && types.iter().skip(1).all(is_flag);
@@ -155,7 +179,8 @@ fn base_name(sql_type: &SqlType) -> String {
 
 #[async_trait]
 impl AsyncScalarUDFImpl for ChunkFunction {
-    /// Row by row in their order, some at a time. The first error ends it; what was rewritten before stays so.
+    /// Handles rows in order, several at a time. The first error ends the call. Chunks that were rewritten before it
+    /// stay rewritten.
     async fn invoke_async_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let calls = rows_of(&args)?.into_iter().map(|row| Arc::clone(&self.call).run(row));
         let answers: Vec<Answer> =
@@ -168,13 +193,13 @@ impl AsyncScalarUDFImpl for ChunkFunction {
     }
 }
 
-/// Arguments of one row: NULL, or the relation and the flag.
+/// The arguments of one row: relation and flag, or `None` if one of them is NULL.
 type Arguments = Option<(String, bool)>;
 
 fn rows_of(args: &ScalarFunctionArgs) -> Result<Vec<Arguments>> {
     let columns = args.args.iter().map(|arg| arg.to_array(args.number_rows)).collect::<Result<Vec<_>>>()?;
     let row = |row: usize| -> Result<Arguments> {
-        // STRICT: NULL for NULL.
+        // The functions are STRICT: a NULL argument gives NULL.
         if columns.iter().any(|column| column.is_null(row) || column.data_type().is_null()) {
             return Ok(None);
         }
@@ -190,6 +215,7 @@ fn relation_at(column: &ArrayRef, row: usize) -> Option<String> {
         DataType::Utf8View => column.as_string_view().value(row).to_owned(),
         DataType::Int32 => column.as_primitive::<Int32Type>().value(row).to_string(),
         DataType::Int64 => column.as_primitive::<Int64Type>().value(row).to_string(),
+        DataType::UInt32 => column.as_primitive::<UInt32Type>().value(row).to_string(),
         _ => return None,
     })
 }
@@ -222,7 +248,7 @@ impl Answer {
     }
 }
 
-/// One statement's function.
+/// A function of one statement.
 #[derive(Debug)]
 struct Call {
     kind: Kind,
@@ -236,6 +262,7 @@ impl Call {
         match self.kind {
             Kind::Maintain(maintenance) => self.maintain(maintenance, &relation, flag).await,
             Kind::HypertableSize => self.hypertable_size(&relation).await,
+            Kind::RelationSize(_) => self.relation_size(&relation).await,
             Kind::ApproximateRowCount => self.approximate_row_count(&relation).await,
         }
     }
@@ -252,6 +279,7 @@ impl Call {
         }
         let relation = self.catalog.relation(relation)?;
         let Relation::Chunk(table, chunk) = &relation else { return Err(not_a_chunk(&relation)) };
+        self.catalog.check_table_owner(table)?;
         match maintenance {
             MaintenanceCall::Compress => self.compress(table, chunk, is_lenient).await,
             MaintenanceCall::Decompress => self.decompress(table, chunk, is_lenient).await,
@@ -293,7 +321,7 @@ impl Call {
         Ok(Answer::Null)
     }
 
-    /// A notice, or an error.
+    /// Reports a message as a notice or as an error.
     fn tell(&self, sqlstate: &str, message: String, as_notice: bool) -> Result<(), SqlError> {
         if !as_notice {
             return Err(SqlError::new(sqlstate, message));
@@ -303,7 +331,7 @@ impl Call {
         Ok(())
     }
 
-    /// NULL for what is no hypertable, as TimescaleDB's sum over no rows.
+    /// The size of a hypertable. NULL for other relations, as in TimescaleDB, which sums over no rows then.
     async fn hypertable_size(&self, relation: &str) -> Result<Answer, SqlError> {
         match self.catalog.relation(relation)? {
             Relation::Table(table) if table.hypertable().is_some() => {
@@ -312,6 +340,21 @@ impl Call {
             }
             _ => Ok(Answer::Null),
         }
+    }
+
+    /// The size of any relation: 0 for a catalog, NULL for an unknown OID.
+    async fn relation_size(&self, relation: &str) -> Result<Answer, SqlError> {
+        let sizes = match self.catalog.relation(relation) {
+            Ok(Relation::Table(table)) => self.catalog.sizes_of(&table).await?,
+            Ok(Relation::Chunk(_, chunk)) => self.catalog.upkeep.sizes(vec![chunk.id]).await?,
+            Err(error) => {
+                let objects = StatementObjects::new(self.catalog.clone());
+                let oid = objects.find(CatalogType::Regclass, relation).map_err(|_| error)?;
+                let is_there = objects.name(CatalogType::Regclass, oid)?.is_some();
+                return Ok(if is_there { Answer::Count(0) } else { Answer::Null });
+            }
+        };
+        Ok(Answer::Count(sizes.values().map(|sizes| sizes.bytes).sum()))
     }
 
     async fn approximate_row_count(&self, relation: &str) -> Result<Answer, SqlError> {
@@ -324,7 +367,7 @@ impl Call {
 }
 
 impl StatementCatalog {
-    /// Sizes of a table's chunks.
+    /// The sizes of a table's chunks.
     pub(crate) async fn sizes_of(&self, table: &Table) -> Result<BTreeMap<ChunkId, ChunkSizes>, SqlError> {
         let chunks: Vec<_> = self.chunks_of(table).iter().map(|chunk| chunk.id).collect();
         if chunks.is_empty() {

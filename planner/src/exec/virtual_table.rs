@@ -1,4 +1,4 @@
-//! Tables whose rows a gateway makes when they are read: views about the cluster, and functions that return rows.
+//! Tables whose rows a gateway computes when they are read: views about the cluster, and functions that return rows.
 
 use std::fmt;
 use std::sync::Arc;
@@ -14,15 +14,16 @@ use datafusion::logical_expr::{Expr, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::streaming::PartitionStream;
+use futures::StreamExt;
 use futures::future::BoxFuture;
-use futures::stream;
+use futures::stream::{self, BoxStream};
 
 use crate::error::SqlError;
 use crate::sql::errors::external;
 
 pub(crate) type Row = Vec<ScalarValue>;
 pub(crate) type ReadRows = BoxFuture<'static, Result<Vec<Row>, SqlError>>;
-type Read = Arc<dyn Fn(&[usize]) -> ReadRows + Send + Sync>;
+type Read = Arc<dyn Fn(&[usize]) -> BoxStream<'static, Result<RecordBatch>> + Send + Sync>;
 
 pub(crate) struct VirtualTable {
     schema: SchemaRef,
@@ -30,12 +31,30 @@ pub(crate) struct VirtualTable {
 }
 
 impl VirtualTable {
-    /// `read` makes whole rows. It is told the columns that are looked at, and may leave NULL in the others what is dear
-    /// to find out.
+    /// A table whose rows `read` computes. `read` gets the positions of the columns that the query uses. In other
+    /// columns it may return NULL if their values are expensive.
     pub(crate) fn provider(
         schema: SchemaRef,
         read: impl Fn(&[usize]) -> ReadRows + Send + Sync + 'static,
     ) -> Arc<dyn TableProvider> {
+        let made = Arc::clone(&schema);
+        let read = move |columns: &[usize]| {
+            let (schema, rows) = (Arc::clone(&made), read(columns));
+            let batch = async move { rows.await.and_then(|rows| batch_of(&schema, &rows)).map_err(external) };
+            stream::once(batch).boxed()
+        };
+        Arc::new(Self { schema, read: Arc::new(read) })
+    }
+
+    /// A table whose rows are computed synchronously.
+    pub(crate) fn of_batches(
+        schema: SchemaRef,
+        read: impl Fn() -> Result<Vec<RecordBatch>> + Send + Sync + 'static,
+    ) -> Arc<dyn TableProvider> {
+        let read = move |_: &[usize]| match read() {
+            Ok(batches) => stream::iter(batches.into_iter().map(Ok)).boxed(),
+            Err(error) => stream::once(async move { Err(error) }).boxed(),
+        };
         Arc::new(Self { schema, read: Arc::new(read) })
     }
 }
@@ -59,18 +78,18 @@ impl TableProvider for VirtualTable {
     async fn scan(
         &self,
         state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        let columns = projection.cloned().unwrap_or_else(|| (0..self.schema.fields().len()).collect());
+        let columns = projection.map_or_else(|| (0..self.schema.fields().len()).collect(), <[usize]>::to_vec);
         let reader = Reader { schema: Arc::clone(&self.schema), columns, read: Arc::clone(&self.read) };
         let table = StreamingTable::try_new(Arc::clone(&self.schema), vec![Arc::new(reader)])?;
         table.scan(state, projection, filters, limit).await
     }
 }
 
-/// One reading.
+/// A scan of the table.
 struct Reader {
     schema: SchemaRef,
     columns: Vec<usize>,
@@ -89,9 +108,7 @@ impl PartitionStream for Reader {
     }
 
     fn execute(&self, _context: Arc<TaskContext>) -> SendableRecordBatchStream {
-        let (schema, rows) = (Arc::clone(&self.schema), (self.read)(&self.columns));
-        let batch = async move { rows.await.and_then(|rows| batch_of(&schema, &rows)).map_err(external) };
-        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), stream::once(batch)))
+        Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&self.schema), (self.read)(&self.columns)))
     }
 }
 
@@ -110,7 +127,7 @@ pub(crate) fn text(text: impl Into<String>) -> ScalarValue {
     ScalarValue::Utf8(Some(text.into()))
 }
 
-/// A `bigint`; counts that do not fit are as good as endless.
+/// A `bigint`. Numbers that are too large become the maximum.
 pub(crate) fn count(count: u64) -> ScalarValue {
     ScalarValue::Int64(Some(i64::try_from(count).unwrap_or(i64::MAX)))
 }

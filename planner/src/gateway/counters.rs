@@ -1,8 +1,8 @@
-//! What the gateway counted since it started, for `/metrics` and status pages. Only ever added to, never reset.
+//! Statistics of the gateway since its start, for `/metrics` and status pages. They are never reset.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// One number that many connections add to.
+/// A number that many connections change concurrently.
 #[derive(Debug, Default)]
 pub struct Counter(AtomicU64);
 
@@ -23,21 +23,21 @@ impl Counter {
 
 #[derive(Debug, Default)]
 pub struct Counters {
-    /// Clients connected at this moment, counted from the end of their start-up.
+    /// Number of clients that are connected and have finished their start-up.
     pub connections_open: Counter,
-    /// Clients that finished their start-up.
+    /// Number of clients that have finished their start-up.
     pub connections: Counter,
-    /// Clients refused at start-up, for whatever reason.
+    /// Number of clients that were refused at start-up, for any reason.
     pub connections_refused: Counter,
-    /// Statements begun.
+    /// Number of started statements.
     pub statements: Counter,
-    /// Rows sent to clients, COPY TO STDOUT included.
+    /// Number of rows sent to clients, including COPY TO STDOUT.
     pub rows_sent: Counter,
-    /// Rows that COPY FROM STDIN wrote.
+    /// Number of rows written by COPY FROM STDIN.
     pub rows_copied: Counter,
-    /// Errors told to clients.
+    /// Number of errors sent to clients.
     pub errors: Counter,
-    /// Cancel requests that hit a running statement.
+    /// Number of cancel requests that met a running statement.
     pub cancels: Counter,
     pub bytes_received: Counter,
     pub bytes_sent: Counter,

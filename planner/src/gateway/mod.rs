@@ -1,7 +1,8 @@
-//! The gateway: where clients come in. Four doors over one session and one authorisation; PostgreSQL's protocol is the
-//! first of them.
+//! The gateway, where clients connect. It is designed for four doors with common sessions and authorization.
+//! PostgreSQL's protocol and the jobs are the first of them.
 
 pub mod counters;
+mod jobs;
 pub mod pg;
 
 use std::sync::Arc;
@@ -12,57 +13,63 @@ use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
 pub use self::counters::Counters;
+pub use self::pg::Admission;
 use crate::context::GatewayContext;
 use crate::plan_cache::PlanCache;
 
-/// Clients served at the same time, unless configured otherwise.
+/// Default limit of connected clients.
 pub const CONNECTIONS_MAX: usize = 1000;
-/// Memory for long messages of all clients, unless configured otherwise: 12 batches of 10 MB from bulk loaders at a time.
+/// Default limit of memory for long messages of all clients: 12 batches of 10 MB from bulk loaders at the same time.
 pub const MESSAGE_BYTES_MAX: usize = 128 << 20;
-/// How long running statements may go on after a shutdown began, unless configured otherwise.
+/// Default time that running statements get to end after a shutdown has begun.
 pub const DRAIN: Duration = Duration::from_secs(10);
 
 pub struct GatewayOptions {
-    /// Bound by the caller, so that a port in use is told before anything else starts.
+    /// Listener for SQL clients. The caller binds it, so that a port in use is reported before anything else starts.
     pub sql_listener: TcpListener,
     pub context: Arc<GatewayContext>,
     pub connections_max: usize,
-    /// What messages of all clients may take together beyond the share that each connection has.
+    /// Memory for messages of all clients, beyond the share that each connection has.
     pub message_bytes_max: usize,
+    pub admission: Admission,
     pub drain: Duration,
 }
 
 impl GatewayOptions {
     #[must_use]
-    pub fn new(sql_listener: TcpListener, context: Arc<GatewayContext>) -> Self {
+    pub fn new(sql_listener: TcpListener, context: Arc<GatewayContext>, admission: Admission) -> Self {
         Self {
             sql_listener,
             context,
             connections_max: CONNECTIONS_MAX,
             message_bytes_max: MESSAGE_BYTES_MAX,
+            admission,
             drain: DRAIN,
         }
     }
 }
 
-/// A running gateway. Dropping it stops accepting and ends its connections, without waiting for them.
+/// A running gateway. Dropping it stops accepting clients, and closes connections without waiting for them.
 pub struct Gateway {
     counters: Arc<Counters>,
     plans: Arc<PlanCache>,
     closing: CancellationToken,
     accepting: Option<JoinHandle<()>>,
+    jobs: Option<JoinHandle<()>>,
 }
 
-/// Opens the doors. Must be called within a tokio runtime.
+/// Starts to accept clients. Must be called within a tokio runtime.
 #[must_use]
 pub fn start(options: GatewayOptions) -> Gateway {
     let counters = Arc::new(Counters::default());
     let closing = CancellationToken::new();
-    let GatewayOptions { sql_listener, context, connections_max, message_bytes_max, drain } = options;
+    let GatewayOptions { sql_listener, context, connections_max, message_bytes_max, admission, drain } = options;
     let plans = Arc::clone(&context.plans);
-    let door = pg::Door::new(context, Arc::clone(&counters), connections_max, message_bytes_max, closing.clone());
+    let (counted, stopped) = (Arc::clone(&counters), closing.clone());
+    let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone()));
+    let door = pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped);
     let accepting = tokio::spawn(pg::accept(Arc::new(door), sql_listener, drain));
-    Gateway { counters, plans, closing, accepting: Some(accepting) }
+    Gateway { counters, plans, closing, accepting: Some(accepting), jobs: Some(jobs) }
 }
 
 impl Gateway {
@@ -71,19 +78,19 @@ impl Gateway {
         Arc::clone(&self.counters)
     }
 
-    /// The plans that its sessions keep.
+    /// The plan cache of its sessions.
     #[must_use]
     pub fn plans(&self) -> Arc<PlanCache> {
         Arc::clone(&self.plans)
     }
 
-    /// Stops accepting, tells idle clients to go, and gives running statements the drain time to end.
+    /// Stops accepting clients, disconnects idle ones, and gives running statements the drain time to end.
     pub async fn shutdown(mut self) {
         self.closing.cancel();
-        if let Some(accepting) = self.accepting.take()
-            && let Err(error) = accepting.await
-        {
-            tracing::error!(error = %error, "the gateway did not stop cleanly");
+        for task in [self.accepting.take(), self.jobs.take()].into_iter().flatten() {
+            if let Err(error) = task.await {
+                tracing::error!(error = %error, "the gateway did not stop cleanly");
+            }
         }
     }
 }

@@ -1,5 +1,5 @@
-//! A plan with holes. It holds nothing of the statement that it was made for: no snapshot, no view, no place of a chunk,
-//! no stop button.
+//! A plan with holes. It contains nothing of the statement for which it was made: no snapshot, no catalog view, no
+//! locations of chunks, no cancellation token.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -14,6 +14,7 @@ use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use datafusion::sql::sqlparser::ast;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::role::Privileges;
 
 use crate::error::SqlError;
 use crate::exec::catalog::{Found, StatementCatalog};
@@ -31,13 +32,13 @@ use crate::sql::parse::parse_query_text;
 use crate::sql::plan::{Planning, output_columns};
 use crate::sql::statement::Name;
 
-/// Physical plans of one template. They differ by the numbers of partitions that its scans have.
+/// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
 const VARIANTS_MAX: usize = 8;
-/// Estimates: an operator with its schema and properties, as logical and as physical plan.
+/// Estimated sizes of an operator and an expression, with schema and properties, in the logical or a physical plan.
 const OPERATOR_BYTES: usize = 4 << 10;
 const EXPRESSION_BYTES: usize = 256;
 
-/// A statement that asks for its plan.
+/// A statement that looks for its plan.
 pub(crate) struct Asked<'a> {
     pub cut: &'a Cut,
     pub parameters: &'a [ScalarValue],
@@ -46,7 +47,7 @@ pub(crate) struct Asked<'a> {
     pub base: &'a SessionState,
 }
 
-/// What of a text's constants and parameters are holes of its plan.
+/// The constants and parameters of a text that are holes of its plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shape {
     constants: BTreeSet<usize>,
@@ -63,15 +64,17 @@ impl Shape {
     }
 }
 
-/// The tables that a plan reads, by the names that found them, as they were when it was made.
+/// The tables that a plan reads, as they were when it was made, with the names by which the query refers to them.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Tables(pub Vec<(Name, Arc<Table>)>);
 
 impl Tables {
-    /// Whether they are still the same for a statement.
+    /// Whether the names still refer to the same, unchanged tables.
     pub(crate) fn hold(&self, catalog: &StatementCatalog) -> bool {
         self.0.iter().all(|(name, table)| match catalog.resolve(name) {
-            Some(Found::Stored(now)) => Arc::ptr_eq(&now, table) || now == *table,
+            Some(Found::Stored(now)) => {
+                (Arc::ptr_eq(&now, table) || now == *table) && catalog.check_table(&now, Privileges::SELECT).is_ok()
+            }
             _ => false,
         })
     }
@@ -81,20 +84,20 @@ pub(crate) struct Template {
     tables: Tables,
     columns: Vec<OutputColumn>,
     holes: Vec<Hole>,
-    /// Optimized.
+    /// Optimized logical plan.
     logical: LogicalPlan,
-    /// The one used last first.
+    /// Physical plans, the most recently used one first.
     variants: Mutex<Vec<Arc<dyn ExecutionPlan>>>,
     size_bytes: usize,
 }
 
 impl Template {
-    /// Makes a plan with holes. An error says that there is none, not that the statement is wrong.
+    /// Creates a plan with holes. An error means that the plan cannot be cached, not that the statement is wrong.
     pub(crate) fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
-        // Of the query's own text: in that of its statement, constants have other places.
+        // Parsed from the query's own text. Within a longer statement, its constants have other positions.
         let tree = parse_query_text(asked.cut.text())?;
         let mut held = BTreeSet::new();
-        // Once for the constants that cannot be told from their texts alone.
+        // The second attempt keeps constants whose types cannot be found from their texts alone.
         for _ in 0..2 {
             match attempt(asked, &tree, &held)? {
                 Attempt::Made(made) => return Ok(*made),
@@ -104,7 +107,7 @@ impl Template {
         Err(not_kept("constants without a type"))
     }
 
-    /// Whether it is still right for a statement.
+    /// Whether the template is still valid for a statement.
     pub(crate) fn holds(&self, catalog: &StatementCatalog) -> bool {
         self.tables.hold(catalog)
     }
@@ -113,7 +116,7 @@ impl Template {
         &self.columns
     }
 
-    /// The plan of one statement.
+    /// The plan for one statement.
     pub(crate) async fn plan(&self, asked: &Asked<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let value = |hole: &Hole| hole.value(asked.cut, asked.parameters, asked.environment);
         let values = self.holes.iter().map(value).collect::<Result<_, _>>()?;
@@ -144,13 +147,13 @@ impl Template {
         variants.truncate(VARIANTS_MAX);
     }
 
-    /// A physical plan for as many partitions as this filling has.
+    /// Creates a physical plan for the numbers of partitions that this statement has.
     async fn variant(&self, asked: &Asked<'_>, filling: &Arc<Filling>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let base = asked.base;
         let mut state = base.clone();
         state.config_mut().set_extension(Arc::clone(filling));
         let mut plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
-        // What one shard sends need not be spread over partitions here, only to be merged again.
+        // If all rows come from one shard, distributing them over partitions only to merge them again is useless.
         if let [1] = partitions_of_scans(&plan)?[..] {
             state.config_mut().options_mut().execution.target_partitions = 1;
             plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
@@ -162,13 +165,13 @@ impl Template {
         Ok(with_filters_for_shards(plan)?)
     }
 
-    /// Of it and all its variants, estimated.
+    /// Estimated size of the template and all its physical plans.
     pub(crate) fn size_bytes(&self) -> usize {
         self.size_bytes
     }
 }
 
-/// Filters right above scans will move into fragments as they are.
+/// Prepares filters directly above scans for shards, since they will move into fragments unchanged.
 fn with_filters_for_shards(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let changed = plan.transform_up(|plan| {
         let is_above_scan = matches!(&plan.children()[..], [child] if child.is::<OpenScanExec>());
@@ -190,7 +193,7 @@ fn partitions_of_scans(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<usize>> {
 
 enum Attempt {
     Made(Box<(Shape, Template)>),
-    /// Constants that are no holes.
+    /// Constants that must be part of the plan.
     Unfit(BTreeSet<usize>),
 }
 
@@ -233,7 +236,8 @@ fn not_kept(why: &str) -> SqlError {
     SqlError::new("XX000", format!("a plan with {why} is not kept"))
 }
 
-/// A text that is part of the plan may be read as a time while planning: `today` is another day tomorrow.
+/// Refuses texts that are part of the plan and may be read as a time while planning: `today` means another day
+/// tomorrow.
 fn check_clock_words(asked: &Asked, shape: &Shape) -> Result<(), SqlError> {
     let tells_time = |text: &str| {
         let text = text.to_ascii_lowercase();
@@ -249,7 +253,7 @@ fn check_clock_words(asked: &Asked, shape: &Shape) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Texts that are put together could be read as such a time, too, and texts of columns are.
+/// Refuses times that are read from expressions. A concatenated text or a column may contain such a word, too.
 fn check_times(plan: &LogicalPlan) -> Result<()> {
     let check = |expr: &Expr| match expr {
         Expr::ScalarFunction(ScalarFunction { func, args })
@@ -263,7 +267,8 @@ fn check_times(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-/// A literal beside something else than a text is read as that; of a parameter only its own type is known here.
+/// Refuses text parameters beside other types. A literal there would be read as the other type, but a hole only has its
+/// own type.
 fn check_texts(plan: &LogicalPlan) -> Result<()> {
     plan.apply_with_subqueries(|plan| {
         let schema = merge_schema(&plan.inputs());

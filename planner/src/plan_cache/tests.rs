@@ -1,4 +1,4 @@
-//! Kept plans against new ones: the same columns, rows and errors, whatever the constants are.
+//! Compares cached plans with new ones. Columns, rows and errors must be the same for all constants.
 
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
@@ -15,7 +15,7 @@ use crate::exec::remote_scan::RemoteScanExec;
 use crate::exec::tests::{Answer, Bench};
 use crate::sql::environment::tests::environment;
 
-/// How a statement got its plan.
+/// The origin of a statement's plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Way {
     New,
@@ -28,7 +28,7 @@ fn asked<'a>(bench: &'a Bench, cut: &'a Cut, parameters: &'a [ScalarValue]) -> A
     Asked { cut, parameters, environment: &bench.environment, catalog: &bench.catalog, base: &bench.base }
 }
 
-/// Runs a statement as a session does. `None`: it has to be planned.
+/// Runs a statement with the plan cache, as a session does. `None` if the statement must be planned without it.
 fn try_kept(bench: &Bench, plans: &PlanCache, sql: &str) -> (Way, Option<Result<Answer, SqlError>>) {
     let Some(cut) = Cut::of(sql) else { return (Way::New, None) };
     let asked = asked(bench, &cut, &[]);
@@ -57,7 +57,8 @@ fn try_kept(bench: &Bench, plans: &PlanCache, sql: &str) -> (Way, Option<Result<
     }
 }
 
-/// Every query of the bench goes through here: a plan that was made for other constants answers it as a new one does.
+/// Checks that a plan that was cached for other constants returns the expected result. Every query of the bench is
+/// checked like this.
 pub(crate) fn check_kept(bench: &Bench, sql: &str, expected: &Result<Answer, SqlError>) {
     let Some(cut) = Cut::of(sql) else { return };
     let asked = asked(bench, &cut, &[]);
@@ -74,7 +75,7 @@ pub(crate) fn check_kept(bench: &Bench, sql: &str, expected: &Result<Answer, Sql
     assert_eq!(in_order(sql, kept), in_order(sql, expected.clone()), "{sql} by the plan of {other}");
 }
 
-/// By a plan that is kept for parameters of these types.
+/// Runs a query by a cached plan for parameters of these types.
 pub(crate) fn rows_by_kept_plan(bench: &Bench, sql: &str, parameters: &[ScalarValue]) -> Answer {
     let cut = Cut::of(sql).unwrap();
     let asked = asked(bench, &cut, parameters);
@@ -87,7 +88,7 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-/// The text with other constants where its plan has holes.
+/// Replaces the constants that are holes by others.
 fn with_other_constants(cut: &Cut, shape: &Shape) -> String {
     let mut text = cut.text().to_owned();
     for (index, constant) in
@@ -104,7 +105,8 @@ fn with_other_constants(cut: &Cut, shape: &Shape) -> String {
     text
 }
 
-/// What is read where: operators of the fragments, chunks, shards. With one shard a kept plan may send more of itself there.
+/// The remote scans of a plan: operators of the fragment, numbers of chunks and of shards. With a single shard the
+/// operators are left out, since a cached plan may push more of them.
 fn scans_of(plan: &Arc<dyn ExecutionPlan>) -> Vec<(Vec<String>, usize, usize)> {
     let mut scans = Vec::new();
     plan.apply(|plan| {
@@ -124,7 +126,7 @@ fn scans_of(plan: &Arc<dyn ExecutionPlan>) -> Vec<(Vec<String>, usize, usize)> {
     scans
 }
 
-/// Rows whose order the query leaves open are put in one.
+/// Sorts the rows of a query without ORDER BY, whose order is arbitrary.
 fn in_order(sql: &str, answer: Result<Answer, SqlError>) -> Result<Answer, SqlError> {
     let (columns, mut rows) = answer?;
     if !sql.to_ascii_lowercase().contains("order by") {
@@ -133,7 +135,7 @@ fn in_order(sql: &str, answer: Result<Answer, SqlError>) -> Result<Answer, SqlEr
     Ok((columns, rows))
 }
 
-/// Runs it in both ways.
+/// Runs a query with and without the plan cache, and compares the results.
 fn compare(bench: &Bench, plans: &PlanCache, sql: &str) -> Way {
     let expected = bench.rows_by_new_plan(sql);
     let (way, kept) = try_kept(bench, plans, sql);
@@ -146,7 +148,7 @@ fn compare(bench: &Bench, plans: &PlanCache, sql: &str) -> Way {
     way
 }
 
-/// The pattern with each of these in place of `{}`, twice.
+/// Runs a query twice with each of the constants in place of `{}`.
 fn check_all(pattern: &str, constants: &[&str], expected: Way) {
     let (bench, plans) = (Bench::new(), PlanCache::default());
     let mut last = Way::New;
@@ -235,7 +237,7 @@ fn numbers_have_the_type_of_their_digits() {
         &["'1'", "'x'", "'99999999999999999999'", "' 1 '", "'1.0'", "'0'"],
         Way::Kept,
     );
-    // With an exponent they are planned by their value.
+    // Numbers with an exponent are part of the plan.
     check_all("SELECT count(*) FROM metrics WHERE v < {}", &["1e1", "1e2", "5e0"], Way::New);
     let (bench, plans) = (Bench::new(), PlanCache::default());
     for number in ["5", "5", "5.5", "5.5", "3000000000", "3000000000", "5", "'5'", "'5'", "5.55", "1e1", "5"] {
@@ -339,7 +341,7 @@ fn settings_of_the_session_are_part_of_the_plan() {
     assert_ne!(compare(&bench, &plans, &sql(2)), Way::Kept);
 }
 
-/// The same cluster after a change of its tables.
+/// The catalog after a change of its tables.
 fn after(view: &CatalogView, changed: Vec<Noun>, removed: Vec<NounKey>) -> Arc<CatalogView> {
     let version = view.version();
     let delta = CatalogDelta { from: version, to: CatalogVersion(version.0 + 1), changed, removed };
@@ -357,13 +359,13 @@ fn a_plan_holds_as_long_as_its_tables_stay() {
     let ways: Vec<_> = (0..3).map(|_| compare(&bench, &plans, sql)).collect();
     assert_eq!(ways, [Way::New, Way::Made, Way::Kept]);
 
-    // Chunks that come and go change no plan.
+    // New and dropped chunks do not invalidate a plan.
     let view = Arc::clone(&bench.catalog.view);
     let chunk = (**view.chunks().last().unwrap()).clone();
     bench.catalog.view = after(&view, vec![Noun::Chunk(chunk)], vec![]);
     assert_eq!(compare(&bench, &plans, sql), Way::Kept);
 
-    // A column more is another table.
+    // A new column invalidates the plan.
     let mut changed = table(&view, "hosts");
     changed.schema.version.0 += 1;
     let name = "site".to_owned();
@@ -379,7 +381,7 @@ fn a_plan_holds_as_long_as_its_tables_stay() {
     let cut = Cut::of(sql).unwrap();
     assert!(matches!(plans.find(&asked(&bench, &cut, &[])), Lookup::Worth));
 
-    // So is one of that name with another type, where the same constant means something else.
+    // So does another table of the same name. Its column has another type, for which the constant has another meaning.
     let mut changed = table(&view, "hosts");
     changed.id.0 += 100;
     changed.schema.columns[1].sql_type = SqlType::Text;
@@ -424,7 +426,7 @@ fn parameters_of_prepared_statements_are_holes() {
     assert_eq!(run("host_1", 5.0, 70), None);
     assert_eq!(run("host_1", 5.0, 70).as_deref(), Some("64"));
     assert_eq!(run("host_2", 60.0, 70).as_deref(), Some("9"));
-    // Another plan: this one is no hole.
+    // Needs another plan, since this parameter is not a hole.
     assert_eq!(run("host_2", 60.0, 71), None);
     assert_eq!(plans.figures().templates, 1);
 }

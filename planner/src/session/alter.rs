@@ -33,6 +33,7 @@ impl Session {
             return Ok(done("ALTER TABLE"));
         };
         let table = catalog.table_of(&found);
+        catalog.check_table_owner(&table)?;
         let Some(hypertable) = table.hypertable() else {
             return Err(SqlError::new("22023", "unrecognized parameter namespace \"timescaledb\""));
         };
@@ -40,7 +41,7 @@ impl Session {
         if hypertable.compression.is_some() {
             cancellable(cancel, check_no_compressed_chunks(&catalog, &table)).await?;
         }
-        // Meta checks the same again when it applies the command.
+        // Meta repeats this check when it applies the command.
         let changed = |change| {
             Compression::changed(hypertable.compression.as_ref(), change, &table.schema, hypertable.time_column)
         };
@@ -67,7 +68,7 @@ impl Session {
     }
 }
 
-/// What is compressed keeps the settings that it was compressed by.
+/// Refuses the change if chunks are compressed already, since they keep the settings with which they were compressed.
 async fn check_no_compressed_chunks(catalog: &StatementCatalog, table: &Table) -> Result<(), SqlError> {
     let sizes = catalog.sizes_of(table).await?;
     if sizes.values().all(|sizes| !sizes.is_compressed) {

@@ -1,11 +1,15 @@
-//! COPY: rows from the client into a table, rows of a query to the client.
+//! COPY: copies rows from the client into a table, and rows of a query to the client.
+
+use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
-use std::sync::Arc;
+use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
+use meridian_proto::role::Privileges;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::copy_condition::CopyCondition;
 use super::query::PlannedQuery;
 use super::rows::{RowMaker, positions};
 use super::write::Sink;
@@ -15,7 +19,7 @@ use crate::outcome::{CopyIn, Outcome};
 use crate::sql::plan::Planning;
 use crate::sql::statement::{CopyFrom, CopyTo};
 
-/// A COPY FROM STDIN between its batches.
+/// State of a COPY FROM STDIN between its batches.
 pub(super) struct CopyState {
     sink: Sink,
     maker: RowMaker,
@@ -24,9 +28,11 @@ pub(super) struct CopyState {
 impl Session {
     pub(super) async fn copy_from(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
         self.check_may_write("COPY FROM")?;
+        let options = self.copy_options(&copy.options)?;
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
         let (target, table) = catalog.target(&copy.table)?;
+        catalog.check_table(&table, Privileges::INSERT)?;
         let given = positions(&table, &copy.columns)?;
         let column = |position: &usize| {
             let column = &table.schema.columns[*position];
@@ -35,39 +41,57 @@ impl Session {
         let columns = given.iter().map(column).collect();
         let modifiers = given.iter().map(|position| table.schema.columns[*position].modifier).collect();
         let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
-        let maker = RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base)?;
+        let condition = copy.condition.as_ref();
+        let condition = condition
+            .map(|condition| CopyCondition::try_new(condition, &table, &planning, &self.gateway.base))
+            .transpose()?;
+        let maker = RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base)?.with_condition(condition);
         let name = table.name.clone();
-        self.copy = Some(CopyState { sink: Sink::new(target, table, moment), maker });
-        Ok(Outcome::CopyIn(CopyIn { table: name, options: copy.options.clone(), columns, modifiers }))
+        let sink = Sink::new(target, table, moment).guarded(None, &catalog, cancel);
+        self.copy = Some(CopyState { sink, maker });
+        Ok(Outcome::CopyIn(CopyIn { table: name, options, columns, modifiers }))
     }
 
-    /// Rows of the columns that were announced.
+    /// The options, completed by the encoding of the data.
+    fn copy_options(&self, options: &CopyOptions) -> Result<CopyOptions, SqlError> {
+        let encoding = options.encoding.unwrap_or_else(|| self.client_encoding());
+        if options.format == CopyFormat::Binary && !encoding.is_utf8() {
+            let message = format!("COPY BINARY with encoding \"{}\" is not supported", encoding.name());
+            return Err(SqlError::unsupported(message).with_hint("Use ENCODING 'UTF8'."));
+        }
+        Ok(CopyOptions { encoding: Some(encoding), ..options.clone() })
+    }
+
+    /// Writes a batch of rows, which have the columns that the client announced.
     pub async fn copy_batch(&mut self, batch: RecordBatch) -> Result<(), SqlError> {
         let mut copy = self.copy.take().ok_or_else(no_copy)?;
         let rows = copy.maker.complete(batch.columns(), batch.num_rows())?;
-        self.send(&mut copy.sink, rows).await?;
+        if rows.num_rows() > 0 {
+            self.send(&mut copy.sink, rows).await?;
+        }
         self.copy = Some(copy);
         Ok(())
     }
 
-    /// Ends a COPY FROM STDIN: rows written. Tag is `COPY n`.
+    /// Ends a COPY FROM STDIN. Returns the number of written rows, which the tag `COPY n` shows.
     pub async fn copy_finish(&mut self) -> Result<u64, SqlError> {
         let copy = self.copy.take().ok_or_else(no_copy)?;
         self.finish(copy.sink).await
     }
 
-    /// Nothing of it stays. The error is what the client is told when it gave up by itself.
+    /// Aborts a COPY FROM STDIN without writing anything. Returns the error for a client that gave up itself.
     pub async fn copy_abort(&mut self, reason: &str) -> SqlError {
-        // Its own transaction is aborted as it is dropped; an open one is failed by `on_error`.
+        // Dropping the COPY aborts its own transaction. `on_error` marks an open one as failed.
         self.copy = None;
         SqlError::new("57014", format!("COPY from stdin failed: {reason}"))
     }
 
     pub(super) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
+        let options = self.copy_options(&copy.options)?;
         let none: &[ScalarValue] = &[];
         let PlannedQuery { columns, plan, .. } = self.plan_query(&copy.query, none, cancel).await?;
         let rows = start(plan, &self.gateway, cancel)?;
-        Ok(Outcome::CopyOut { options: copy.options.clone(), columns, rows })
+        Ok(Outcome::CopyOut { options, columns, rows })
     }
 }
 

@@ -1,44 +1,83 @@
-//! CREATE TABLE, DROP TABLE and create_hypertable: proposed to the catalog at once, or, inside a transaction, kept until
-//! COMMIT, when all of them become one entry.
+//! CREATE TABLE, DROP TABLE and create_hypertable. Outside of a transaction a command is proposed to the catalog at
+//! once. Inside one, commands are collected until COMMIT, and proposed as a single entry.
 
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, Int32Array, RecordBatch, StringArray};
+use datafusion::scalar::ScalarValue;
 use futures::StreamExt;
 use meridian_client::cluster::Sealed;
-use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
-use meridian_proto::command::{Command, CreateHypertable, CreateTable as CreateTableCommand, Reply};
-use meridian_proto::schema::TableSchema;
+use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind, table_of_batch};
+use meridian_proto::command::{Command, CreateHypertable, CreateTable as CreateTableCommand, DimensionChange, Reply};
+use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
+use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Refusal, SchemaVersion, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::query::PlannedQuery;
+use super::constraints::add_constraints;
+use super::query::{PlannedQuery, types_of};
 use super::statement::schema_of;
-use super::transaction::{Moment, meta_deadline};
+use super::transaction::meta_deadline;
 use crate::error::SqlError;
 use crate::exec::catalog::{Found, PUBLIC, Pending, StatementCatalog};
 use crate::exec::stream::{cancellable, check, ready, start};
-use crate::outcome::Outcome;
+use crate::outcome::{Outcome, record_field};
+use crate::sql::constraints::SpecKind;
 use crate::sql::parse::parse_query_text;
-use crate::sql::statement::{ChunkInterval, CreateTable, HypertableCall, Name};
+use crate::sql::statement::{ChunkInterval, CreateTable, CreateTableAs, HypertableCall, Insert, InsertSource, Name};
 
-/// Looks at a table that is being written to, before its change is given up.
+/// Maximum number of attempts to seal the chunks of a table that is being written to.
 const SEAL_TRIES_MAX: u32 = 5;
-/// Ids of tables that are not committed count down from here; no committed table has one of them.
-const PENDING_ID_FIRST: u32 = u32::MAX;
-
 pub(super) fn done(tag: &str) -> Outcome {
     Outcome::Done { tag: tag.to_owned() }
 }
 
-/// The schema that a new table goes into.
-fn namespace_for_new(name: &Name) -> Result<&str, SqlError> {
-    match name.schema.as_deref() {
-        None | Some(PUBLIC) => Ok(PUBLIC),
-        Some(other) => Err(SqlError::new("3F000", format!("schema \"{other}\" does not exist"))),
+impl StatementCatalog {
+    /// The schema in which a new object is created.
+    pub(super) fn namespace_for_new(&self, name: &Name) -> Result<String, SqlError> {
+        let namespace = name.schema.as_deref().unwrap_or(PUBLIC);
+        let is_it = |object: &Arc<Object>| matches!(object.kind, ObjectKind::Schema) && object.name == namespace;
+        if namespace == PUBLIC || self.objects().iter().any(is_it) {
+            return Ok(namespace.to_owned());
+        }
+        Err(SqlError::new("3F000", format!("schema \"{namespace}\" does not exist")))
     }
+}
+
+/// Creates the sequences of serial and identity columns, and makes them the columns' DEFAULT.
+fn owned_sequences(
+    create: &CreateTable,
+    command: &mut CreateTableCommand,
+    table: TableId,
+    catalog: &StatementCatalog,
+) -> Vec<Object> {
+    let mut made: Vec<Object> = Vec::new();
+    for (column, sequence) in &create.sequences {
+        let definition = &mut command.columns[usize::from(column.0) - 1];
+        let base = format!("{}_{}_seq", command.name, definition.name);
+        let is_free = |name: &String| {
+            let name = Name { schema: Some(command.namespace.clone()), name: name.clone() };
+            catalog.object(&name).is_none() && made.iter().all(|other| other.name != name.name)
+        };
+        let names = std::iter::once(base.clone()).chain((1..).map(|number| format!("{base}{number}")));
+        let name = names.into_iter().find(is_free).unwrap_or(base);
+        let path = format!("{}.{}", quoted(&command.namespace), quoted(&name));
+        definition.default = Some(format!("nextval('{}')", path.replace('\'', "''")));
+        let kind = ObjectKind::Sequence(Sequence { owner: Some((table, *column)), ..sequence.clone() });
+        made.push(Object { oid: 0, namespace: command.namespace.clone(), name, kind });
+    }
+    made
+}
+
+/// Quotes an identifier where that is needed to parse it again.
+pub(super) fn quoted(name: &str) -> String {
+    let is_plain = name.chars().all(|c| c.is_ascii_lowercase() || c.is_ascii_digit() || c == '_')
+        && !name.starts_with(|c: char| c.is_ascii_digit());
+    if is_plain { name.to_owned() } else { format!("\"{}\"", name.replace('"', "\"\"")) }
 }
 
 impl Session {
@@ -48,21 +87,27 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("CREATE TABLE")?;
-        let namespace = namespace_for_new(&create.table)?.to_owned();
-        let command = CreateTableCommand {
+        let catalog = if self.transaction.is_some() {
+            let moment = self.moment(cancel).await?;
+            self.statement_catalog(&moment)
+        } else {
+            // The catalog itself refuses a name that is taken. An up-to-date catalog is needed only to resolve
+            // references.
+            let refers = create.constraints.iter().any(|spec| matches!(spec.kind, SpecKind::Foreign { .. }));
+            let is_elsewhere = create.table.schema.as_deref().is_some_and(|schema| schema != PUBLIC);
+            self.describing_catalog(refers || is_elsewhere || !create.sequences.is_empty()).await?
+        };
+        let namespace = catalog.namespace_for_new(&create.table)?;
+        catalog.check_schema(&namespace, Privileges::CREATE)?;
+        let mut command = CreateTableCommand {
             namespace: namespace.clone(),
             name: create.table.name.clone(),
             columns: create.columns.clone(),
             if_not_exists: create.if_not_exists,
+            constraints: Vec::new(),
+            generated: create.generated.clone(),
         };
-        self.check_defaults(create).await?;
-        if self.transaction.is_none() {
-            self.propose(Command::CreateTable(command), cancel).await?;
-            return Ok(done("CREATE TABLE"));
-        }
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
-        if catalog.overlay.find(&catalog.view, &namespace, &command.name).is_some() {
+        if self.transaction.is_some() && catalog.overlay.find(&catalog.view, &namespace, &command.name).is_some() {
             let message = format!("relation \"{}\" already exists", command.name);
             if !create.if_not_exists {
                 return Err(SqlError::new("42P07", message));
@@ -70,37 +115,139 @@ impl Session {
             self.notice("NOTICE", "42P07", format!("{message}, skipping"));
             return Ok(done("CREATE TABLE"));
         }
+        let created = self.created_tables();
+        let table_id = table_of_batch(created);
+        let sequences = owned_sequences(create, &mut command, table_id, &catalog);
+        command.constraints = self.check_definition(create, &command, &catalog)?;
+        let relation = |name: &String| ObjectName::Relation { namespace: namespace.clone(), name: name.clone() };
+        let mut access = Self::ownership(&catalog, &relation(&command.name), ObjectClass::Relation);
+        for sequence in &sequences {
+            access.extend(Self::ownership(&catalog, &relation(&sequence.name), ObjectClass::Sequence));
+        }
+        if self.transaction.is_none() {
+            let create = |object| Command::CreateObject { object, replaces: false, if_not_exists: true };
+            let mut commands = vec![Command::CreateTable(command)];
+            commands.extend(sequences.into_iter().map(create));
+            commands.append(&mut access);
+            self.propose(Command::Batch(commands), cancel).await?;
+            return Ok(done("CREATE TABLE"));
+        }
+        for object in sequences {
+            self.keep_object(object, false);
+        }
         if let Some(open) = &mut self.transaction {
-            let id = TableId(PENDING_ID_FIRST - open.overlay.created.len() as u32);
-            let table = Arc::new(pending_table(id, &command));
-            open.overlay.created.push(Pending { table, rows: vec![] });
-            open.ddl.push(Command::CreateTable(command));
+            let mut table = pending_table(table_id, &command);
+            for constraint in &mut table.constraints {
+                if let ConstraintKind::Foreign(foreign) = &mut constraint.kind
+                    && foreign.table == TableId(0)
+                {
+                    foreign.table = table.id;
+                }
+            }
+            open.overlay.created.push(Pending { table: Arc::new(table), rows: vec![] });
+            // Inserted before the commands for its sequences, which refer to the table.
+            let place = open.ddl.len() - create.sequences.len();
+            open.ddl.insert(place, Command::CreateTable(command));
+            open.ddl.append(&mut access);
         }
         Ok(done("CREATE TABLE"))
     }
 
-    /// A DEFAULT that cannot be worked out is refused now, not at the first row.
-    async fn check_defaults(&mut self, create: &CreateTable) -> Result<(), SqlError> {
-        if create.columns.iter().all(|column| column.default.is_none()) {
-            return Ok(());
+    /// Creates a table with the columns of a query, and inserts the query's rows.
+    pub(super) async fn create_table_as(
+        &mut self,
+        create: &CreateTableAs,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let (_, found) = self.describe_query(&create.query, &types_of(parameters)).await?;
+        if create.columns.len() > found.len() {
+            return Err(SqlError::new("42601", "too many column names were specified"));
         }
-        let command = CreateTableCommand {
-            namespace: PUBLIC.to_owned(),
-            name: create.table.name.clone(),
-            columns: create.columns.clone(),
+        let named = found.iter().enumerate().map(|(index, column)| Column {
+            id: ColumnId(index as u16 + 1),
+            name: create.columns.get(index).unwrap_or(&column.name).clone(),
+            sql_type: column.sql_type.clone(),
+            not_null: false,
+            default: None,
+            modifier: None,
+        });
+        let table = CreateTable {
+            table: create.table.clone(),
+            columns: named.collect(),
+            constraints: Vec::new(),
+            sequences: Vec::new(),
+            generated: Vec::new(),
             if_not_exists: false,
         };
-        let table = Arc::new(pending_table(TableId(PENDING_ID_FIRST), &command));
-        let catalog = self.describing_catalog(false).await?;
-        let planning = crate::sql::plan::Planning::new(&self.gateway.base, self.environment(), &catalog);
-        super::rows::RowMaker::new(table, vec![], &planning, &self.gateway.base)?;
-        Ok(())
+        if create.if_not_exists {
+            let moment = self.moment(cancel).await?;
+            if self.statement_catalog(&moment).resolve(&create.table).is_some() {
+                self.notice("NOTICE", "42P07", format!("relation \"{}\" already exists, skipping", create.table.name));
+                return Ok(done("CREATE TABLE AS"));
+            }
+        }
+        self.create_table(&table, cancel).await?;
+        if !create.has_rows {
+            return Ok(done("CREATE TABLE AS"));
+        }
+        let source = InsertSource::Query(Arc::clone(&create.query));
+        let insert =
+            Insert { table: create.table.clone(), columns: Vec::new(), source, conflict: None, returning: None };
+        match self.insert(&insert, parameters, cancel).await {
+            Ok(Outcome::Done { tag }) => Ok(Outcome::Done { tag: tag.replace("INSERT 0", "SELECT") }),
+            Ok(outcome) => Ok(outcome),
+            Err(error) => {
+                if self.transaction.is_none() {
+                    let names = std::slice::from_ref(&create.table);
+                    self.drop_tables(names, true, false, &CancellationToken::new()).await?;
+                }
+                Err(error)
+            }
+        }
+    }
+
+    /// Number of tables that the transaction has created, dropped ones included.
+    fn created_tables(&self) -> usize {
+        let ddl = self.transaction.as_ref().map_or(&[][..], |open| &open.ddl);
+        ddl.iter().filter(|command| matches!(command, Command::CreateTable(_))).count()
+    }
+
+    /// Adds an object to the open transaction: for its later statements, and for its commit.
+    pub(super) fn keep_object(&mut self, mut object: Object, replaces: bool) {
+        object.oid = match &object.kind {
+            ObjectKind::Sequence(sequence) => self.gateway.sequences.begin_pending(sequence.clone()),
+            ObjectKind::View(_) | ObjectKind::Schema => self.gateway.sequences.number_of_pending(),
+        };
+        if let Some(open) = &mut self.transaction {
+            let is_same = |other: &Arc<Object>| other.namespace == object.namespace && other.name == object.name;
+            open.overlay.objects.retain(|other| !(replaces && is_same(other)));
+            open.overlay.objects.push(Arc::new(object.clone()));
+            open.ddl.push(Command::CreateObject { object, replaces, if_not_exists: false });
+        }
+    }
+
+    /// Resolves constraints to ids of the catalog. Also compiles DEFAULT and CHECK, so that an invalid expression is
+    /// refused now and not at the first row.
+    fn check_definition(
+        &self,
+        create: &CreateTable,
+        command: &CreateTableCommand,
+        catalog: &StatementCatalog,
+    ) -> Result<Vec<Constraint>, SqlError> {
+        let mut table = pending_table(TableId(0), command);
+        add_constraints(&mut table, &create.constraints, catalog)?;
+        let constraints = table.constraints.clone();
+        let planning = crate::sql::plan::Planning::new(&self.gateway.base, self.environment(), catalog);
+        super::rows::RowMaker::new(Arc::new(table), vec![], &planning, &self.gateway.base)?;
+        Ok(constraints)
     }
 
     pub(super) async fn drop_tables(
         &mut self,
         names: &[Name],
         if_exists: bool,
+        cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("DROP TABLE")?;
@@ -116,16 +263,14 @@ impl Session {
                 None => return Err(SqlError::new("42P01", format!("table \"{}\" does not exist", name.name))),
             }
         }
-        let commands: Vec<Command> = found
-            .iter()
-            .map(|found| {
-                let table = match found {
-                    Found::Stored(table) => table,
-                    Found::Pending(index) => &catalog.overlay.created[*index].table,
-                };
-                Command::DropTable { namespace: table.namespace.clone(), name: table.name.clone(), if_exists }
-            })
-            .collect();
+        let tables: Vec<Arc<Table>> = found.iter().map(|found| catalog.table_of(found)).collect();
+        tables.iter().try_for_each(|table| catalog.check_table_owner(table))?;
+        let mut commands = self.without_references(&tables, cascade, &catalog);
+        commands.extend(tables.iter().map(|table| Command::DropTable {
+            namespace: table.namespace.clone(),
+            name: table.name.clone(),
+            if_exists,
+        }));
         let Some(open) = &mut self.transaction else {
             if !commands.is_empty() {
                 self.propose(Command::Batch(commands), cancel).await?;
@@ -143,15 +288,44 @@ impl Session {
         for index in indices.into_iter().rev() {
             open.overlay.created.remove(index);
         }
-        open.ddl.extend(commands);
+        commands.into_iter().for_each(|command| open.push(&catalog.view, command));
         Ok(done("DROP TABLE"))
     }
 
-    /// Proposes a command and tells its notices.
+    /// Removes foreign keys to tables that are to be dropped: those of the dropped tables themselves, and with CASCADE
+    /// those of all others.
+    fn without_references(
+        &mut self,
+        dropped: &[Arc<Table>],
+        cascade: bool,
+        catalog: &StatementCatalog,
+    ) -> Vec<Command> {
+        let goes = |id: TableId| dropped.iter().any(|table| table.id == id);
+        let mut commands = Vec::new();
+        for table in catalog.tables() {
+            let is_dropped = goes(table.id);
+            let points = |constraint: &Constraint| {
+                constraint.foreign().is_some_and(|foreign| foreign.table != table.id && goes(foreign.table))
+            };
+            if !table.constraints.iter().any(points) || !(cascade || is_dropped) {
+                continue;
+            }
+            for constraint in table.constraints.iter().filter(|constraint| points(constraint) && !is_dropped) {
+                let message = format!("drop cascades to constraint {} on table {}", constraint.name, table.name);
+                self.notice("NOTICE", "00000", message);
+            }
+            let mut altered = Table::clone(&table);
+            altered.constraints.retain(|constraint| !points(constraint));
+            commands.push(Command::AlterTable { table: Box::new(altered), from: table.schema.version });
+        }
+        commands
+    }
+
+    /// Proposes a command, and sends the notices of its reply to the client.
     pub(super) async fn propose(&mut self, command: Command, cancel: &CancellationToken) -> Result<Reply, SqlError> {
         let gateway = Arc::clone(&self.gateway);
         let proposed = gateway.cluster.meta.propose(command, meta_deadline());
-        // Not cancelled while it is on its way: it may be applied all the same.
+        // Not cancelled once it is sent, since it may be applied all the same.
         check(cancel)?;
         let (reply, _) = proposed.await?;
         self.tell_skipped(&reply);
@@ -175,6 +349,7 @@ impl Session {
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
         let (found, table) = catalog.target(&call.table)?;
+        catalog.check_table_owner(&table)?;
         if let Some(hypertable) = table.hypertable() {
             let message = format!("table \"{}\" is already a hypertable", table.name);
             if !call.if_not_exists {
@@ -184,21 +359,25 @@ impl Session {
             return answer(call, &table, hypertable.id, false);
         }
         let command = command_of(call, &table)?;
-        self.check_empty(call, &catalog, &found, &moment, cancel).await?;
+        if self.has_rows(&catalog, &found, &moment, cancel).await? {
+            return Err(not_empty(call, &table.name));
+        }
         let time = table.schema.columns.iter().find(|column| column.name == call.time_column);
         if time.is_some_and(|column| !column.not_null) {
             let message = format!("adding not-null constraint to column \"{}\"", call.time_column);
             self.notice("NOTICE", "00000", message);
         }
         if self.transaction.is_none() {
-            let reply = self.propose_hypertable(call, &table, command, moment.version, cancel).await?;
+            let sealed = |sealed| Command::CreateHypertable(CreateHypertable { sealed, ..command.clone() });
+            let not_empty = || not_empty(call, &table.name);
+            let reply = self.propose_sealed(&table, sealed, not_empty, moment.version, cancel).await?;
             let (id, created) = match reply {
                 Reply::Hypertable { id, created, .. } => (id, created),
                 _ => (0, false),
             };
             return answer(call, &table, id, created);
         }
-        // The catalog counts hypertables up; the number is told before it is given.
+        // The catalog numbers hypertables in order. So their ids can be predicted before the commit.
         let pending_hypertables = catalog.overlay.created.iter().filter(|p| p.table.hypertable().is_some()).count();
         let highest = moment.view.tables().filter_map(|t| t.hypertable().map(|h| h.id)).max().unwrap_or(0);
         let id = highest + 1 + pending_hypertables as u32;
@@ -212,13 +391,14 @@ impl Session {
         answer(call, &table, id, true)
     }
 
-    /// R17: a row that is acknowledged after the look at the table must not go with its chunk. So the chunks are sealed
-    /// first, and the catalog takes the change only while they are sealed as named.
-    async fn propose_hypertable(
+    /// Proposes new dimensions of a table, which drop its chunks. A row that is acknowledged after the check for rows
+    /// must not be deleted with its chunk (R17). So the chunks are sealed first, and the catalog accepts the change
+    /// only while exactly those seals hold.
+    pub(super) async fn propose_sealed(
         &mut self,
-        call: &HypertableCall,
         table: &Table,
-        mut command: CreateHypertable,
+        command: impl Fn(Vec<(ChunkId, Epoch)>) -> Command,
+        not_empty: impl Fn() -> SqlError,
         mut version: CatalogVersion,
         cancel: &CancellationToken,
     ) -> Result<Reply, SqlError> {
@@ -228,16 +408,16 @@ impl Session {
             check(cancel)?;
             let sealed = match cluster.seal_table(table.id, version, meta_deadline()).await? {
                 Sealed::Empty(sealed) => sealed,
-                Sealed::Rows => return Err(not_empty(call, &table.name)),
+                Sealed::Rows => return Err(not_empty()),
                 Sealed::Undecided => {
                     let message = format!("table \"{}\" has rows of transactions that are not over", table.name);
                     return Err(SqlError::new("55006", message));
                 }
             };
-            command.sealed.clone_from(&sealed);
-            let proposed = cluster.meta.propose(Command::CreateHypertable(command.clone()), meta_deadline()).await;
-            // Chunks that are not gone with the change are opened again; where that is unknown, by their nodes.
-            if !matches!(proposed, Ok((Reply::Hypertable { .. }, _)) | Err(Refusal::OutcomeUnknown(_))) {
+            let proposed = cluster.meta.propose(command(sealed.clone()), meta_deadline()).await;
+            // Chunks that still exist are opened again. If the outcome is unknown, their nodes do that.
+            let is_applied = matches!(proposed, Ok((Reply::Hypertable { .. } | Reply::Done, _)));
+            if !is_applied && !matches!(proposed, Err(Refusal::OutcomeUnknown(_))) {
                 cluster.reopen(sealed);
             }
             match proposed {
@@ -245,7 +425,7 @@ impl Session {
                     self.tell_skipped(&reply);
                     return Ok(reply);
                 }
-                // A chunk came to be, or its node was started, since it was looked at.
+                // Since the seal, a chunk was created or its node was restarted.
                 Err(Refusal::Conflict(_)) => (_, version) = cluster.meta.timestamp(meta_deadline()).await?,
                 Err(refusal) => return Err(refusal.into()),
             }
@@ -254,11 +434,11 @@ impl Session {
         Err(SqlError::new("40001", message))
     }
 
-    /// Seals the chunks of tables that a transaction's DDL makes hypertables, before it is proposed (R17). Answers what is
-    /// to be opened again should the proposal be refused.
+    /// Seals the chunks of tables whose dimensions a transaction's DDL changes, before the DDL is proposed (R17).
+    /// Returns the chunks to reopen if the proposal is refused.
     pub(super) async fn seal_for(&self, ddl: &mut [Command]) -> Result<Vec<(ChunkId, Epoch)>, Refusal> {
         let mut all = Vec::new();
-        if !ddl.iter().any(|command| matches!(command, Command::CreateHypertable(_))) {
+        if !ddl.iter().any(|command| matches!(command, Command::CreateHypertable(_) | Command::ChangeDimensions(_))) {
             return Ok(all);
         }
         let cluster = &self.gateway.cluster;
@@ -266,25 +446,29 @@ impl Session {
         let view = cluster.catalog.wait_for(version, meta_deadline()).await?;
         let mut made = Vec::new();
         for command in ddl {
-            let create = match command {
+            let (namespace, name, seals, is_new) = match command {
                 Command::CreateTable(create) => {
                     made.push((create.namespace.clone(), create.name.clone()));
                     continue;
                 }
-                Command::CreateHypertable(create) => create,
+                Command::CreateHypertable(create) => (&create.namespace, &create.table, &mut create.sealed, true),
+                Command::ChangeDimensions(change) if matches!(change.change, DimensionChange::Space(_)) => {
+                    (&change.namespace, &change.table, &mut change.sealed, false)
+                }
                 _ => continue,
             };
-            let table = view.table_by_name(&create.namespace, &create.table);
-            let is_made_here = made.contains(&(create.namespace.clone(), create.table.clone()));
-            let Some(table) = table.filter(|table| !is_made_here && table.hypertable().is_none()) else { continue };
+            let table = view.table_by_name(namespace, name);
+            let is_made_here = made.contains(&(namespace.clone(), name.clone()));
+            let is_concerned = |table: &&Arc<Table>| !is_made_here && table.hypertable().is_none() == is_new;
+            let Some(table) = table.filter(is_concerned) else { continue };
             match cluster.seal_table(table.id, version, meta_deadline()).await {
                 Ok(Sealed::Empty(sealed)) => {
                     all.extend_from_slice(&sealed);
-                    create.sealed = sealed;
+                    *seals = sealed;
                 }
                 other => {
                     cluster.reopen(all);
-                    // It was empty when the statement looked.
+                    // The table was empty when the statement checked it.
                     let filled = Refusal::Conflict(format!("rows have come into table \"{}\"", table.name));
                     return Err(other.err().unwrap_or(filled));
                 }
@@ -293,37 +477,16 @@ impl Session {
         Ok(all)
     }
 
-    async fn check_empty(
-        &mut self,
-        call: &HypertableCall,
-        catalog: &StatementCatalog,
-        found: &Found,
-        moment: &Moment,
-        cancel: &CancellationToken,
-    ) -> Result<(), SqlError> {
-        let table = match found {
-            Found::Pending(index) => {
-                let pending = &catalog.overlay.created[*index];
-                if pending.rows.is_empty() {
-                    return Ok(());
-                }
-                return Err(not_empty(call, &pending.table.name));
-            }
-            Found::Stored(table) => table,
-        };
-        if moment.view.chunks_of(table.id).next().is_none() {
-            return Ok(());
-        }
-        let quote = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
-        let text = format!("SELECT 1 FROM {}.{} LIMIT 1", quote(&table.namespace), quote(&table.name));
-        let PlannedQuery { plan, .. } = self.plan_query(parse_query_text(&text)?.as_ref(), &[], cancel).await?;
+    /// Whether a query returns a row.
+    pub(super) async fn finds_row(&mut self, text: &str, cancel: &CancellationToken) -> Result<bool, SqlError> {
+        let PlannedQuery { plan, .. } = self.plan_query(parse_query_text(text)?.as_ref(), &[], cancel).await?;
         let mut rows = start(plan, &self.gateway, cancel)?;
         while let Some(batch) = cancellable(cancel, async { rows.next().await.transpose() }).await? {
             if batch.num_rows() > 0 {
-                return Err(not_empty(call, &table.name));
+                return Ok(true);
             }
         }
-        Ok(())
+        Ok(false)
     }
 }
 
@@ -366,7 +529,7 @@ fn command_of(call: &HypertableCall, table: &Table) -> Result<CreateHypertable, 
     })
 }
 
-/// In the units of the time column.
+/// The chunk interval in units of the time column.
 fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64, SqlError> {
     let is_integer = matches!(time, SqlType::Int2 | SqlType::Int4 | SqlType::Int8);
     let width = match interval {
@@ -390,7 +553,7 @@ fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64, SqlError>
     Ok(width)
 }
 
-/// A table as its own transaction sees it.
+/// A table that its own transaction can use before the commit.
 fn pending_table(id: TableId, command: &CreateTableCommand) -> Table {
     let mut columns = command.columns.clone();
     for (index, column) in columns.iter_mut().enumerate() {
@@ -405,6 +568,9 @@ fn pending_table(id: TableId, command: &CreateTableCommand) -> Table {
         group: GroupId(0),
         replication_factor: 1,
         created: CatalogVersion(0),
+        last_column: ColumnId(command.columns.len() as u16),
+        constraints: command.constraints.clone(),
+        generated: command.generated.clone(),
     }
 }
 
@@ -419,6 +585,7 @@ fn pending_hypertable(table: &Table, id: u32, command: &CreateHypertable) -> Tab
         id,
         time_column: column(&command.time_column).unwrap_or_default(),
         chunk_interval_us: command.chunk_interval_us.unwrap_or(1),
+        past_intervals: vec![],
         space: space.collect(),
         compression: None,
     });
@@ -426,7 +593,7 @@ fn pending_hypertable(table: &Table, id: u32, command: &CreateHypertable) -> Tab
     table
 }
 
-/// The row that TimescaleDB answers with.
+/// The row that TimescaleDB's function returns.
 fn answer(call: &HypertableCall, table: &Table, id: u32, created: bool) -> Result<Outcome, SqlError> {
     let columns = call.columns();
     let schema = Arc::new(schema_of(&columns));
@@ -449,12 +616,6 @@ fn answer(call: &HypertableCall, table: &Table, id: u32, created: bool) -> Resul
     Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag: "SELECT" })
 }
 
-/// A text inside a record, quoted as `record_out` does.
-fn record_field(text: &str) -> String {
-    let plain = !text.is_empty() && !text.contains(|c: char| "\"\\(),".contains(c) || c.is_whitespace());
-    if plain { text.to_owned() } else { format!("\"{}\"", text.replace('\\', "\\\\").replace('"', "\"\"")) }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -468,11 +629,5 @@ mod tests {
         assert_eq!(of(ChunkInterval::Integer(100_000), &SqlType::Int2), Err("22023".to_owned()));
         assert_eq!(of(ChunkInterval::Integer(0), &SqlType::Timestamp), Err("22023".to_owned()));
         assert_eq!(of(ChunkInterval::Us(1), &SqlType::Date), Err("22023".to_owned()));
-    }
-
-    #[test]
-    fn records_are_quoted_where_they_must_be() {
-        assert_eq!(record_field("conditions"), "conditions");
-        assert_eq!(record_field("a b\"c"), "\"a b\"\"c\"");
     }
 }

@@ -14,12 +14,15 @@ use crate::sql::statement::SetValue;
 
 impl Session {
     pub(super) fn set(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
+        if is_role(name) {
+            return self.set_role(name, value, local);
+        }
         if local && self.transaction.is_none() {
             self.notice("WARNING", "25P01", "SET LOCAL can only be used in transaction blocks");
         }
         let mut settings = self.settings();
         if local && self.transaction.is_none() {
-            // Checked, and forgotten at once.
+            // Outside of a transaction, SET LOCAL only checks the value.
             let mut scratch = settings.clone();
             apply(&mut scratch, name, value, local)?;
         } else {
@@ -30,6 +33,9 @@ impl Session {
 
     pub(super) fn reset(&mut self, name: Option<&str>) -> Result<Outcome, SqlError> {
         match name {
+            Some(name) if is_role(name) => {
+                self.set_role(name, &SetValue::Default, false)?;
+            }
             Some(name) => self.settings().reset(name, false)?,
             None => self.settings().reset_all(),
         }
@@ -48,6 +54,11 @@ impl Session {
     }
 }
 
+/// Whether a parameter decides what the session may do.
+fn is_role(name: &str) -> bool {
+    ["role", "session_authorization"].iter().any(|role| name.eq_ignore_ascii_case(role))
+}
+
 fn apply(settings: &mut Settings, name: &str, value: &SetValue, local: bool) -> Result<(), SqlError> {
     match value {
         SetValue::Default => settings.reset(name, local),
@@ -63,7 +74,7 @@ pub(super) fn show_all_columns() -> Vec<OutputColumn> {
     vec![text_column("name"), text_column("setting"), text_column("description")]
 }
 
-/// Rows of texts.
+/// A result whose columns are texts.
 pub(super) fn texts(
     columns: Vec<OutputColumn>,
     rows: Vec<Vec<String>>,

@@ -1,4 +1,4 @@
-//! SELECT and EXPLAIN: planned by one moment of the cluster, run as a stream.
+//! SELECT and EXPLAIN. A query is planned for one snapshot of the cluster, and its rows are returned as a stream.
 
 use std::sync::Arc;
 
@@ -6,7 +6,7 @@ use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
-use futures::StreamExt;
+use futures::{StreamExt, stream};
 use meridian_client::cluster::CatalogView;
 use meridian_proto::SqlType;
 use tokio::time::Instant;
@@ -18,7 +18,7 @@ use super::parameter::texts;
 use super::statement::text_column;
 use super::transaction::{Moment, meta_deadline};
 use crate::error::SqlError;
-use crate::exec::catalog::{Overlay, PUBLIC, StatementCatalog};
+use crate::exec::catalog::{NamedTables, Overlay, PUBLIC, StatementCatalog};
 use crate::exec::explain::{Measured, explain_json, explain_text};
 use crate::exec::heavy::stoppable;
 use crate::exec::open_scan::OpenCatalog;
@@ -33,11 +33,14 @@ use crate::sql::parameters::with_places;
 use crate::sql::plan::{Planning, bind, output_columns};
 use crate::sql::statement::{ExplainOptions, Query, Statement};
 
-/// A query that is ready to run.
+/// Number of times that a query runs at most, if tables change under it.
+const RUNS_MAX: u32 = 10;
+
+/// A query that is ready to be executed.
 pub(super) struct PlannedQuery {
     pub columns: Vec<OutputColumn>,
     pub plan: Arc<dyn ExecutionPlan>,
-    /// Whether the plan was one that is kept.
+    /// Whether the plan came from the plan cache.
     pub was_kept: bool,
 }
 
@@ -50,9 +53,12 @@ impl Session {
             settings: Arc::clone(&self.settings),
             notices: Arc::clone(&self.notices),
             read_only: self.is_read_only(),
-            user: self.user.clone(),
+            user: self.role_name(),
+            session_user: self.settings().text("session_authorization").to_owned(),
             database: self.database.clone(),
             pid: self.pid,
+            locks: Arc::clone(&self.gateway.locks),
+            sequences: Arc::clone(&self.gateway.sequences),
             format,
             transaction_us,
             statement_us,
@@ -70,6 +76,7 @@ impl Session {
         let path = self.settings().text("search_path").to_owned();
         let searches_public = path.split(',').any(|schema| schema.trim().trim_matches('"') == PUBLIC);
         StatementCatalog {
+            actor: self.actor(&view),
             view,
             overlay: Arc::new(overlay),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
@@ -77,10 +84,15 @@ impl Session {
             database: self.database.clone(),
             searches_public,
             leaves: self.settings().is_on("meridian.enable_leaves"),
+            settings: Arc::clone(&self.settings),
+            activity: Arc::clone(&self.gateway.activity),
+            named: self.transaction.as_ref().map_or_else(NamedTables::default, |open| open.named.clone()),
+            deferred: self.transaction.as_ref().map(|open| open.deferred.clone()),
         }
     }
 
-    /// A catalog to analyse a statement by, not to read: the newest that is here, or a confirmed one.
+    /// A catalog for the analysis of a statement, not for its execution. It is the newest one that this node has, or
+    /// with `confirmed` the newest one of the cluster.
     pub(super) async fn describing_catalog(&mut self, confirmed: bool) -> Result<StatementCatalog, SqlError> {
         let cluster = self.gateway.cluster.clone();
         let mut view = cluster.catalog.current();
@@ -92,7 +104,7 @@ impl Session {
         Ok(self.catalog_of(view, stamp))
     }
 
-    /// What a prepared query takes and gives; from what is kept of it, if anything is.
+    /// Types of a prepared query's parameters and columns, from the plan cache if they are there.
     pub(super) async fn describe_prepared(
         &mut self,
         query: &Query,
@@ -130,7 +142,7 @@ impl Session {
             let catalog = self.describing_catalog(confirmed).await?;
             let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
             match analyse(&planning, query, known) {
-                // The newest view may be a moment behind what another gateway created.
+                // This node's catalog may lag behind an object that another gateway just created.
                 Err(error) if !confirmed && error.sqlstate.starts_with("42") => confirmed = true,
                 result => return result,
             }
@@ -143,13 +155,23 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
-        let schema = plan.schema();
-        let rows = start(plan, &self.gateway, cancel)?;
-        Ok(Outcome::Rows { columns, schema, rows, tag: "SELECT" })
+        let mut runs = 1;
+        loop {
+            let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
+            let schema = plan.schema();
+            let mut rows = start(plan, &self.gateway, cancel)?.fuse();
+            match rows.next().await {
+                // A chunk was dropped or a table altered under the query. It can run again until it has returned rows.
+                Some(Err(error)) if error.sqlstate == "40001" && !self.keeps_snapshot() && runs < RUNS_MAX => runs += 1,
+                first => {
+                    let rows = stream::iter(first).chain(rows).boxed();
+                    return Ok(Outcome::Rows { columns, schema, rows, tag: "SELECT" });
+                }
+            }
+        }
     }
 
-    /// CALL: the query that calls the procedure is run to its end, its rows are nobody's.
+    /// Executes CALL: runs the query that calls the procedure, and discards its rows.
     pub(super) async fn call(
         &mut self,
         query: &ast::Query,
@@ -175,8 +197,8 @@ impl Session {
         self.plan_by(&catalog, self.environment(), query, parameters, cancel).await
     }
 
-    /// The plan of a query: one that is kept, if there is any.
-    async fn plan_or_fill(
+    /// Plans a query, with a cached plan if there is one.
+    pub(super) async fn plan_or_fill(
         &mut self,
         query: &Query,
         parameters: &[ScalarValue],
@@ -185,7 +207,7 @@ impl Session {
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
         let environment = self.environment();
-        // What its own transaction did to tables is known to one statement after the other only.
+        // A cached plan must not depend on tables that only this transaction has created or changed.
         let cut = query.cut().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
         let Some(cut) = cut else {
             return self.plan_by(&catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
@@ -213,7 +235,8 @@ impl Session {
         self.settings().is_on("meridian.enable_plan_cache")
     }
 
-    /// `None`: nothing is kept of it. An error is no answer: the statement may still be planned.
+    /// Plans a query from the cache; `None` if the cache has no plan for it. After an error the query may still be
+    /// planned without the cache.
     async fn plan_kept(&self, asked: &Asked<'_>, cancel: &CancellationToken) -> Result<Option<PlannedQuery>, SqlError> {
         let (template, new) = match self.gateway.plans.find(asked) {
             Lookup::New => return Ok(None),
@@ -231,7 +254,7 @@ impl Session {
         Ok(Some(PlannedQuery { columns: template.columns().to_vec(), plan, was_kept }))
     }
 
-    async fn plan_by(
+    pub(super) async fn plan_by(
         &self,
         catalog: &StatementCatalog,
         environment: Arc<Environment>,
@@ -305,7 +328,7 @@ impl Session {
         texts(vec![text_column("QUERY PLAN")], lines.into_iter().map(|line| vec![line]).collect(), "EXPLAIN")
     }
 
-    /// The constants of `EXECUTE name(...)`.
+    /// Evaluates the arguments of `EXECUTE name(...)`.
     pub(super) fn evaluate_arguments(
         &self,
         name: &str,
@@ -333,7 +356,7 @@ fn analyse(
     let known = with_places(query, known);
     let plan = planning.query(query, &known)?;
     let parameters = planning.parameter_types(&plan, &known)?;
-    // Now that all parameters have types, so have all columns.
+    // Planned again, since columns may get their types from parameters.
     let typed: Vec<_> = parameters.iter().cloned().map(Some).collect();
     let plan = if parameters.is_empty() { plan } else { planning.query(query, &typed)? };
     let plan = planning.analyze(plan)?;
@@ -344,7 +367,7 @@ pub(super) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<SqlType>> {
     parameters.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect()
 }
 
-/// 42P02 for a parameter that nobody gave.
+/// Fails with 42P02 if a parameter has no value.
 pub(super) fn check_parameters(plan: &LogicalPlan, parameters: &[ScalarValue]) -> Result<(), SqlError> {
     let number = |name: &String| name.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok());
     match plan.get_parameter_names()?.iter().filter_map(number).find(|number| *number > parameters.len()) {

@@ -1,5 +1,5 @@
-//! Rows on their way into a table: expressions become values of the columns' types by PostgreSQL's assignment casts,
-//! columns that are left out get their defaults, NOT NULL and lengths are checked.
+//! Prepares rows for insertion into a table. Expressions are converted to the columns' types by PostgreSQL's assignment
+//! casts. Omitted columns get their defaults. NOT NULL and lengths are checked.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -17,29 +17,38 @@ use meridian_hyperfunctions::modifiers::round_array;
 use meridian_pgtypes::{Format, fit_length, to_text};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::schema::Column;
+use meridian_proto::types::NUMERIC_UNLIMITED;
 
+use super::checks::Check;
+use super::copy_condition::{CopyCondition, loose_columns};
 use crate::error::SqlError;
+use crate::sql::constraints::columns_in;
 use crate::sql::functions::convert::{constant, from_text, to_text as text_of};
 use crate::sql::parse::parse_expression;
 use crate::sql::plan::Planning;
 
-/// Makes whole rows of a table out of the columns that a statement gives.
+/// Builds whole rows of a table from the columns that a statement provides.
 pub(super) struct RowMaker {
     pub table: Arc<Table>,
-    /// Positions in the table of the given columns, in the statement's order.
+    /// Positions in the table of the provided columns, in the statement's order.
     pub given: Vec<usize>,
     sources: Vec<Source>,
+    condition: Option<CopyCondition>,
+    checks: Vec<Check>,
     format: Arc<Format>,
 }
 
 enum Source {
     Given(usize),
     Default(Arc<dyn PhysicalExpr>),
+    /// A generated column, computed from the whole row. The statement cannot provide it.
+    Stored(Arc<dyn PhysicalExpr>),
     Null,
 }
 
-/// Positions of the named columns; all in table order when none is named.
+/// Positions of the named columns. Without names, all positions in table order.
 pub(super) fn positions(table: &Table, columns: &[String]) -> Result<Vec<usize>, SqlError> {
     if columns.is_empty() {
         return Ok((0..table.schema.columns.len()).collect());
@@ -59,7 +68,7 @@ pub(super) fn positions(table: &Table, columns: &[String]) -> Result<Vec<usize>,
 }
 
 impl RowMaker {
-    /// `given`: positions of the columns that come.
+    /// `given` are the positions of the columns that the statement provides.
     pub(super) fn new(
         table: Arc<Table>,
         given: Vec<usize>,
@@ -68,29 +77,81 @@ impl RowMaker {
     ) -> Result<Self, SqlError> {
         let mut sources = Vec::with_capacity(table.schema.columns.len());
         for (position, column) in table.schema.columns.iter().enumerate() {
+            if let Some(GeneratedKind::Stored(text)) = table.generated(column.id) {
+                sources.push(Source::Stored(stored(&table, column, text, planning, state)?));
+                continue;
+            }
             sources.push(match given.iter().position(|given| *given == position) {
                 Some(index) => Source::Given(index),
                 None => default_of(planning, state, column)?.map_or(Source::Null, Source::Default),
             });
         }
         let format = Arc::clone(&planning.environment().format);
-        Ok(Self { table, given, sources, format })
+        let checks = Check::all(&table, planning, state)?;
+        Ok(Self { table, given, sources, condition: None, checks, format })
     }
 
-    /// Whole rows out of the given columns, which have their columns' Arrow types.
+    /// Skips rows that do not satisfy the condition.
+    pub(super) fn with_condition(mut self, condition: Option<CopyCondition>) -> Self {
+        self.condition = condition;
+        self
+    }
+
+    /// Builds whole rows. `columns` are the provided columns, in the Arrow types of the table.
     pub(super) fn complete(&self, columns: &[ArrayRef], rows: usize) -> Result<RecordBatch, SqlError> {
         let mut arrays = Vec::with_capacity(self.sources.len());
         for (source, column) in self.sources.iter().zip(&self.table.schema.columns) {
             let array = match source {
                 Source::Given(index) => Arc::clone(&columns[*index]),
                 Source::Default(default) => evaluate(default, rows)?,
-                Source::Null => new_null_array(&column.sql_type.arrow(), rows),
+                Source::Null | Source::Stored(_) => new_null_array(&column.sql_type.arrow(), rows),
             };
             arrays.push(fit(array, column)?);
         }
+        self.work_out_stored(&mut arrays, rows)?;
+        let (arrays, rows) = match &self.condition {
+            Some(condition) => condition.filter(arrays, rows)?,
+            None => (arrays, rows),
+        };
         self.check_nulls(&arrays)?;
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        Ok(RecordBatch::try_new_with_options(self.table.schema.arrow(), arrays, &options)?)
+        let whole = RecordBatch::try_new_with_options(self.table.schema.arrow(), arrays, &options)?;
+        for check in &self.checks {
+            if let Some(row) = check.violated_by(&whole)? {
+                let message = format!(
+                    "new row for relation \"{}\" violates check constraint \"{}\"",
+                    self.table.name, check.name
+                );
+                let detail = self.failing(whole.columns(), row);
+                return Err(SqlError::new("23514", message).with_detail(detail).about(&self.table, Some(&check.name)));
+            }
+        }
+        Ok(whole)
+    }
+
+    fn work_out_stored(&self, arrays: &mut [ArrayRef], rows: usize) -> Result<(), SqlError> {
+        if !self.sources.iter().any(|source| matches!(source, Source::Stored(_))) {
+            return Ok(());
+        }
+        let (_, schema) = loose_columns(&self.table)?;
+        let options = RecordBatchOptions::new().with_row_count(Some(rows));
+        let whole = RecordBatch::try_new_with_options(schema, arrays.to_vec(), &options)?;
+        for (position, source) in self.sources.iter().enumerate() {
+            if let Source::Stored(expr) = source {
+                let column = &self.table.schema.columns[position];
+                arrays[position] = fit(expr.evaluate(&whole)?.into_array(rows)?, column)?;
+            }
+        }
+        Ok(())
+    }
+
+    fn failing(&self, arrays: &[ArrayRef], row: usize) -> String {
+        let value = |(array, column): (&ArrayRef, &Column)| {
+            let text = to_text(&column.sql_type, array, row, &self.format);
+            text.map_or_else(|| "null".to_owned(), |text| cut(&text))
+        };
+        let values: Vec<String> = arrays.iter().zip(&self.table.schema.columns).map(value).collect();
+        format!("Failing row contains ({}).", values.join(", "))
     }
 
     fn check_nulls(&self, arrays: &[ArrayRef]) -> Result<(), SqlError> {
@@ -105,22 +166,14 @@ impl RowMaker {
                 "null value in column \"{}\" of relation \"{}\" violates not-null constraint",
                 column.name, self.table.name
             );
-            let values: Vec<String> = arrays
-                .iter()
-                .zip(&self.table.schema.columns)
-                .map(|(array, column)| {
-                    let text = to_text(&column.sql_type, array, row, &self.format);
-                    text.map_or_else(|| "null".to_owned(), |text| cut(&text))
-                })
-                .collect();
-            let detail = format!("Failing row contains ({}).", values.join(", "));
-            return Err(SqlError::new("23502", message).with_detail(detail));
+            let detail = self.failing(arrays, row);
+            return Err(SqlError::new("23502", message).with_detail(detail).about_column(&self.table, &column.name));
         }
         Ok(())
     }
 }
 
-/// PostgreSQL shows at most 64 bytes of each value.
+/// A value as error messages show it: at most its first 64 bytes, as in PostgreSQL.
 fn cut(text: &str) -> String {
     if text.len() <= 64 {
         return text.to_owned();
@@ -132,7 +185,7 @@ fn cut(text: &str) -> String {
     format!("{}...", &text[..end])
 }
 
-/// Checks lengths of varchar(n) and char(n); rounds timestamp(p) and its like.
+/// Checks the lengths of varchar(n) and char(n), and rounds types such as timestamp(p).
 fn fit(array: ArrayRef, column: &Column) -> Result<ArrayRef, SqlError> {
     match column.modifier {
         Some(modifier) => Ok(round_array(&array, modifier)?),
@@ -156,6 +209,30 @@ fn evaluate(expr: &Arc<dyn PhysicalExpr>, rows: usize) -> Result<ArrayRef, SqlEr
     Ok(expr.evaluate(&batch)?.into_array(rows)?)
 }
 
+/// The compiled expression of a GENERATED ALWAYS column.
+fn stored(
+    table: &Table,
+    column: &Column,
+    text: &str,
+    planning: &Planning,
+    state: &SessionState,
+) -> Result<Arc<dyn PhysicalExpr>, SqlError> {
+    let expr = parse_expression(text)?;
+    let is_generated = |name: &String| {
+        let id = table.schema.position(name).map(|position| table.schema.columns[position].id);
+        id.is_some_and(|id| matches!(table.generated(id), Some(GeneratedKind::Stored(_))))
+    };
+    if let Some(name) = columns_in(&expr).iter().find(|name| is_generated(name)) {
+        let message = format!("cannot use generated column \"{name}\" in column generation expression");
+        return Err(SqlError::new("42P17", message));
+    }
+    let (columns, _) = loose_columns(table)?;
+    let value = planning.value(&expr, &columns, |expr| {
+        assign(expr, &columns, &column.name, &column.sql_type, &planning.environment().format)
+    })?;
+    Ok(state.create_physical_expr(value, &columns)?)
+}
+
 /// The compiled DEFAULT of a column.
 fn default_of(
     planning: &Planning,
@@ -171,7 +248,7 @@ fn default_of(
     Ok(Some(state.create_physical_expr(expr, &schema)?))
 }
 
-/// A constant as a value of `sql_type`.
+/// Evaluates a constant as a value of `sql_type`.
 pub(super) fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlType) -> Result<ScalarValue, SqlError> {
     let schema = DFSchema::empty();
     let planned = planning.expression(expr, &schema, &[])?;
@@ -182,7 +259,7 @@ pub(super) fn constant_of(planning: &Planning, expr: &ast::Expr, sql_type: &SqlT
     }
 }
 
-/// The expression as a value for a column, by the casts that an assignment may make.
+/// Converts an expression to a column's type, by the casts that PostgreSQL allows for assignments.
 pub(super) fn assign(
     expr: Expr,
     schema: &DFSchema,
@@ -191,7 +268,7 @@ pub(super) fn assign(
     format: &Arc<Format>,
 ) -> Result<Expr, SqlError> {
     if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = &expr {
-        // A literal without a type takes the column's.
+        // A literal without a type is read as the column's type.
         return Ok(typed(constant(text, &unpadded(wanted), format)?, wanted));
     }
     if matches!(&expr, Expr::Placeholder(placeholder) if placeholder.field.is_none()) {
@@ -211,18 +288,13 @@ pub(super) fn assign(
     if *field.data_type() == wanted.arrow() {
         return Ok(expr);
     }
-    if let (SqlType::Numeric(Some((_, scale))), SqlType::Numeric(None)) = (&given, wanted)
-        && *scale > meridian_proto::types::NUMERIC_UNLIMITED.1
-    {
-        // By its digits, so that one that does not fit is refused and not rounded.
+    if *wanted == SqlType::Numeric(Some(NUMERIC_UNLIMITED)) && matches!(given, SqlType::Numeric(_)) {
+        // Converted by its digits, so that a value that is too long is refused instead of rounded.
         return Ok(from_text(text_of(expr, given, format), wanted.clone(), format));
     }
-    // A cast to varchar(n) cuts, an assignment refuses: the length is looked at when the row is made.
-    let mut field = unpadded(wanted).field("cast", true);
-    if *wanted == SqlType::Numeric(None) {
-        // A cast to "numeric" would keep the value's own scale; the column has one.
-        field = field.with_metadata([].into());
-    }
+    // A cast to varchar(n) truncates, but an assignment must refuse. So the length is checked later, when the row is
+    // built.
+    let field = unpadded(wanted).field("cast", true);
     Ok(Expr::Cast(Cast { expr: Box::new(expr), field: Arc::new(field) }))
 }
 
@@ -231,7 +303,7 @@ fn typed(value: ScalarValue, wanted: &SqlType) -> Expr {
     Expr::Literal(value, Some((&field).into()))
 }
 
-/// A text without a type, as a column reads it.
+/// Adds the column's unit to an untyped text, such as MINUTE for an interval.
 pub(super) fn read_by(expr: Expr, column: &Column) -> Expr {
     match (expr, column.modifier) {
         (Expr::Literal(ScalarValue::Utf8(Some(text)), metadata), Some(modifier)) => {
@@ -241,7 +313,7 @@ pub(super) fn read_by(expr: Expr, column: &Column) -> Expr {
     }
 }
 
-/// Texts are measured when the row is made, with the column's name at hand.
+/// The type without its length. Lengths are checked when the row is built, where errors can name the column.
 fn unpadded(sql_type: &SqlType) -> SqlType {
     match sql_type {
         SqlType::Varchar(_) | SqlType::Char(_) => SqlType::Text,
@@ -261,7 +333,8 @@ fn is_assignable(given: &SqlType, wanted: &SqlType) -> bool {
         || matches!((given, wanted), (SqlType::Array(a), SqlType::Array(b)) if is_element(a, b))
 }
 
-/// Elements that a cast of the whole array makes right: numbers, where no digits behind the point are to be rounded.
+/// Whether a cast of the whole array converts its elements correctly. That holds for numbers, unless fractions would
+/// have to be rounded.
 fn is_element(given: &SqlType, wanted: &SqlType) -> bool {
     use SqlType::{Float4, Float8, Int2, Int4, Int8, Numeric};
     let is_number = |t: &SqlType| matches!(t, Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_));

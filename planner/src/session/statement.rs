@@ -1,15 +1,18 @@
-//! One statement: who answers it, and what it will answer.
+//! Dispatches a statement to the code that executes it, and describes its result in advance.
 
 use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::scalar::ScalarValue;
+use datafusion::sql::sqlparser::ast;
 use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::parameter::{show_all_columns, show_columns};
 use crate::error::SqlError;
+use crate::exec::system::EXTENSION;
 use crate::outcome::{Outcome, OutputColumn};
-use crate::sql::statement::{HypertableCall, Statement};
+use crate::sql::catalog_types::CatalogType;
+use crate::sql::statement::{HypertableCall, SpaceCall, Statement};
 
 impl Session {
     pub(super) async fn run_statement(
@@ -18,19 +21,44 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
+        if let Some(open) = &mut self.transaction
+            && may_write_rows(statement)
+        {
+            open.writers += 1;
+        }
         match statement {
             Statement::Query(query) => self.select(query, parameters, cancel).await,
+            Statement::LockingQuery(query) => self.select_locked(query, parameters, cancel).await,
             Statement::Insert(insert) => self.insert(insert, parameters, cancel).await,
+            Statement::Change(change) => self.change(change, parameters, cancel).await,
+            Statement::Truncate { names } => self.truncate(names, cancel).await,
             Statement::CopyFrom(copy) => self.copy_from(copy, cancel).await,
             Statement::CopyTo(copy) => self.copy_to(copy, cancel).await,
             Statement::CreateTable(create) => self.create_table(create, cancel).await,
-            Statement::DropTable { names, if_exists } => self.drop_tables(names, *if_exists, cancel).await,
+            Statement::CreateTableAs(create) => self.create_table_as(create, parameters, cancel).await,
+            Statement::DropTable { names, if_exists, cascade } => {
+                self.drop_tables(names, *if_exists, *cascade, cancel).await
+            }
             Statement::CreateHypertable(call) => self.create_hypertable(call, cancel).await,
+            Statement::ChangeSpace(call) => self.change_space(call, cancel).await,
             Statement::AlterTable(alter) => self.alter_table(alter, cancel).await,
+            Statement::ChangeTable(change) => self.change_table(change, cancel).await,
+            Statement::CreateObject(create) => self.create_object(create, cancel).await,
+            Statement::DropObjects(drop) => self.drop_objects(drop, cancel).await,
+            Statement::Role(role) => self.change_roles(role, cancel).await,
             Statement::Call(query) => self.call(query, parameters, cancel).await,
             Statement::Begin { modes, start } => self.begin(*modes, *start),
             Statement::Commit { chain } => self.end(true, *chain).await,
             Statement::Rollback { chain } => self.end(false, *chain).await,
+            Statement::Savepoint { name } => self.savepoint(name),
+            Statement::RollbackTo { name } => self.rollback_to(name).await,
+            Statement::Release { name } => self.release(name),
+            Statement::Declare(declare) => self.declare(declare, parameters, cancel).await,
+            Statement::Fetch { name, direction, moves } => self.fetch(name, *direction, *moves, cancel).await,
+            Statement::CloseCursor { name } => self.cursors.close(name.as_deref()),
+            Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
+            Statement::LockTables { names } => self.lock_tables(names, cancel).await,
+            Statement::CreateExtension { name, if_not_exists } => self.create_extension(name, *if_not_exists),
             Statement::SetTransaction { modes, session } => {
                 self.set_modes(*modes, *session)?;
                 Ok(Outcome::Done { tag: "SET".to_owned() })
@@ -57,6 +85,16 @@ impl Session {
         }
     }
 
+    async fn describe_returning(
+        &mut self,
+        returning: Option<&ast::Query>,
+    ) -> Result<Option<Vec<OutputColumn>>, SqlError> {
+        Ok(match returning {
+            Some(returning) => Some(self.describe_query(returning, &[]).await?.1),
+            None => None,
+        })
+    }
+
     fn deallocate(&mut self, name: Option<&str>) -> Result<Outcome, SqlError> {
         match name {
             None => self.prepared.clear(),
@@ -69,16 +107,30 @@ impl Session {
         Ok(Outcome::Done { tag: tag.to_owned() })
     }
 
+    /// Accepts CREATE EXTENSION only for the built-in extension, which always exists.
+    fn create_extension(&mut self, name: &str, if_not_exists: bool) -> Result<Outcome, SqlError> {
+        if name != EXTENSION {
+            return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
+        }
+        let message = format!("extension \"{name}\" already exists");
+        if !if_not_exists {
+            return Err(SqlError::new("42710", message));
+        }
+        self.notice("NOTICE", "42710", format!("{message}, skipping"));
+        Ok(Outcome::Done { tag: "CREATE EXTENSION".to_owned() })
+    }
+
     fn discard_all(&mut self) -> Result<Outcome, SqlError> {
         if self.transaction.as_ref().is_some_and(|open| !open.implicit) {
             return Err(SqlError::new("25001", "DISCARD ALL cannot run inside a transaction block"));
         }
         self.prepared.clear();
+        self.cursors.close(None)?;
         self.settings().reset_all();
         Ok(Outcome::Done { tag: "DISCARD ALL".to_owned() })
     }
 
-    /// Types of the parameters and columns of the result.
+    /// The types of a statement's parameters, and the columns of its result.
     pub(super) async fn describe(
         &mut self,
         statement: &Statement,
@@ -90,46 +142,99 @@ impl Session {
                 let (parameters, columns) = self.describe_prepared(query, known).await?;
                 (parameters, Some(columns))
             }
+            Statement::LockingQuery(query) => {
+                let (parameters, columns) = self.describe_query(&query.shown, known).await?;
+                (parameters, Some(columns))
+            }
+            Statement::CreateTableAs(create) => (self.describe_query(&create.query, known).await?.0, None),
             Statement::Call(query) => (self.describe_query(query, known).await?.0, None),
-            Statement::Insert(insert) => (self.describe_insert(insert, known).await?, None),
+            Statement::Insert(insert) => {
+                let parameters = self.describe_insert(insert, known).await?;
+                (parameters, self.describe_returning(insert.returning.as_deref()).await?)
+            }
+            Statement::Change(change) => {
+                let known = self.known_of_change(change, known).await?;
+                let (parameters, _) = self.describe_query(&change.rows, &known).await?;
+                (parameters, self.describe_returning(change.returning.as_deref()).await?)
+            }
             Statement::Explain { statement, .. } => {
                 let (parameters, _) = Box::pin(self.describe(statement, known)).await?;
                 (parameters, Some(vec![text_column("QUERY PLAN")]))
             }
             Statement::Execute { name, .. } => (plain, self.find_prepared(name)?.columns),
+            Statement::Declare(declare) => (self.describe_prepared(&declare.query, known).await?.0, None),
+            Statement::Fetch { name, moves: false, .. } => (plain, Some(self.cursors.columns(name)?)),
             Statement::Show { name } => {
-                // An unknown name is told now, as PostgreSQL does.
+                // Fails for an unknown name already here, as PostgreSQL does.
                 self.settings().get(name)?;
                 (plain, Some(show_columns(name)))
             }
             Statement::ShowAll => (plain, Some(show_all_columns())),
             Statement::CreateHypertable(call) => (plain, Some(call.columns())),
+            Statement::ChangeSpace(call) => (plain, Some(call.columns())),
             Statement::Refused(error) => return Err(error.clone()),
             _ => (plain, None),
         })
     }
 }
 
+/// Whether a statement may send rows to data nodes. Only statements that certainly do not are listed, so that a new
+/// kind of statement is handled safely.
+fn may_write_rows(statement: &Statement) -> bool {
+    !matches!(
+        statement,
+        Statement::Query(_)
+            | Statement::CopyTo(_)
+            | Statement::CreateTable(_)
+            | Statement::DropTable { .. }
+            | Statement::ChangeTable(_)
+            | Statement::CreateObject(_)
+            | Statement::DropObjects(_)
+            | Statement::Role(_)
+            | Statement::Begin { .. }
+            | Statement::Commit { .. }
+            | Statement::Rollback { .. }
+            | Statement::Savepoint { .. }
+            | Statement::RollbackTo { .. }
+            | Statement::Release { .. }
+            | Statement::SetTransaction { .. }
+            | Statement::Set { .. }
+            | Statement::Show { .. }
+            | Statement::ShowAll
+            | Statement::Reset { .. }
+            | Statement::Nothing { .. }
+            | Statement::LockTables { .. }
+            | Statement::Declare(_)
+            | Statement::Fetch { .. }
+            | Statement::CloseCursor { .. }
+            | Statement::Prepare { .. }
+            | Statement::Execute { .. }
+            | Statement::Deallocate { .. }
+            | Statement::Explain { .. }
+            | Statement::Refused(_)
+    )
+}
+
 pub(super) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
     let typmod = sql_type.typmod();
-    OutputColumn { name: name.to_owned(), sql_type, typmod, table_oid: 0, attnum: 0 }
+    OutputColumn { name: name.to_owned(), sql_type, catalog_type: None, typmod, table_oid: 0, attnum: 0 }
 }
 
 pub(super) fn text_column(name: &str) -> OutputColumn {
     column(name, SqlType::Text)
 }
 
-/// The Arrow schema of such columns.
+/// The Arrow schema of these columns.
 pub(super) fn schema_of(columns: &[OutputColumn]) -> Schema {
     let field = |column: &OutputColumn| column.sql_type.field(&column.name, true);
     Schema::new(columns.iter().map(field).collect::<Vec<Field>>())
 }
 
 impl HypertableCall {
-    /// The columns of its answer, as TimescaleDB declares them.
+    /// The columns of the result, as TimescaleDB declares them.
     pub(super) fn columns(&self) -> Vec<OutputColumn> {
         if !self.as_table {
-            // A record, in its text form.
+            // A record, as text.
             return vec![text_column(self.function)];
         }
         let mut columns = vec![column("hypertable_id", SqlType::Int4)];
@@ -138,6 +243,25 @@ impl HypertableCall {
         }
         columns.push(column("created", SqlType::Bool));
         debug_assert!(columns.iter().all(|column| column.sql_type.arrow() != DataType::Null));
+        columns
+    }
+}
+
+impl SpaceCall {
+    /// The columns of the result, as TimescaleDB declares them.
+    pub(super) fn columns(&self) -> Vec<OutputColumn> {
+        if self.added.is_none() {
+            let void = text_column(self.function);
+            return vec![OutputColumn { catalog_type: Some(CatalogType::Void), ..void }];
+        }
+        if !self.as_table {
+            return vec![text_column(self.function)];
+        }
+        let mut columns = vec![column("dimension_id", SqlType::Int4)];
+        if !self.generalized {
+            columns.extend(["schema_name", "table_name", "column_name"].map(text_column));
+        }
+        columns.push(column("created", SqlType::Bool));
         columns
     }
 }

@@ -1,7 +1,6 @@
-//! The open transaction of a session: its snapshot, its writes, its DDL, and how it ends.
+//! The open transaction of a session: its snapshot, its writes, its DDL, and its end.
 //!
-//! Until the transactions step, DDL and rows are two commits: at COMMIT the DDL goes first, as one catalog entry, then
-//! the rows.
+//! DDL and rows are two commits. COMMIT first proposes the DDL as one catalog entry, and then commits the rows.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -10,40 +9,50 @@ use arrow::array::RecordBatch;
 use meridian_client::cluster::transaction::StatementStamp;
 use meridian_client::cluster::{CatalogView, Transaction};
 use meridian_proto::command::Command;
+use meridian_proto::object::ObjectKind;
 use meridian_proto::{CatalogVersion, CommandId, Refusal, Ts};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::savepoints::Savepoint;
 use super::{Session, TransactionStatus};
 use crate::error::SqlError;
-use crate::exec::catalog::Overlay;
+use crate::exec::catalog::{Deferred, NamedTables, Overlay};
 use crate::exec::source::ReadStamp;
 use crate::exec::stream::cancellable;
 use crate::outcome::Outcome;
 use crate::sql::functions::session::clock_us;
 use crate::sql::statement::{Isolation, Statement, TransactionModes};
 
-/// Longest wait for the meta group before a statement fails with 57P03.
+/// Maximum wait for the meta group. After that a statement fails with 57P03.
 pub(super) const META_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// A transaction that was begun, by BEGIN or by a message with several statements.
+/// A transaction that was started by BEGIN, or by a message with several statements.
 pub(super) struct Open {
-    /// Ends with the message that it came with.
+    /// Whether the transaction ends with the message that started it.
     pub implicit: bool,
     pub failed: bool,
     pub started_us: i64,
-    /// Begun with the first write.
+    /// Transaction on the data nodes; started by the first write.
     pub writes: Option<Transaction>,
-    /// Of the next statement.
+    /// Number of the next statement.
     pub command: u32,
-    /// Of REPEATABLE READ: the first statement's.
+    /// Snapshot of the first statement, which REPEATABLE READ keeps.
     pub snapshot: Option<(Ts, CatalogVersion)>,
+    pub named: NamedTables,
     pub ddl: Vec<Command>,
+    /// Changes by functions of the last statement.
+    pub deferred: Deferred,
     pub overlay: Overlay,
     pub overlay_bytes: usize,
+    pub savepoints: Vec<Savepoint>,
+    /// Number of statements that may have sent rows to data nodes.
+    pub writers: u64,
+    /// Statements to run after the commit, which adapt existing rows to altered tables.
+    pub follow_ups: Vec<String>,
 }
 
-/// When and by what catalog a statement runs.
+/// The snapshot and the catalog with which a statement runs.
 #[derive(Clone)]
 pub(super) struct Moment {
     pub snapshot: Ts,
@@ -58,7 +67,7 @@ impl Moment {
     }
 }
 
-pub(super) fn meta_deadline() -> Instant {
+pub(crate) fn meta_deadline() -> Instant {
     Instant::now() + META_TIMEOUT
 }
 
@@ -72,14 +81,15 @@ impl Session {
         }
     }
 
-    /// Several statements of one simple Query message, and what comes before a Sync, are one implicit transaction.
+    /// Starts an implicit transaction. It contains all statements of one simple Query message, or all messages up to a
+    /// Sync.
     pub async fn begin_implicit(&mut self) {
         if self.transaction.is_none() {
             self.open(true);
         }
     }
 
-    /// Ends it; `Err` when the commit failed. Does nothing inside BEGIN.
+    /// Ends an implicit transaction; fails if the commit does. Has no effect inside BEGIN.
     pub async fn end_implicit(&mut self, commit: bool) -> Result<(), SqlError> {
         if !self.transaction.as_ref().is_some_and(|open| open.implicit) {
             return Ok(());
@@ -91,15 +101,19 @@ impl Session {
         Ok(())
     }
 
-    /// After an error of a statement: an explicit transaction is failed from now on, an implicit one rolled back.
+    /// Handles an error of a statement. An explicit transaction becomes failed, an implicit one is rolled back.
     pub async fn on_error(&mut self) {
         self.copy = None;
         match &mut self.transaction {
+            // ROLLBACK TO may need the transaction's whole state.
+            Some(open) if !open.savepoints.is_empty() => open.failed = true,
             Some(open) if !open.implicit => {
                 open.failed = true;
+                self.cursors.end(false);
                 open.overlay = Overlay::default();
                 open.ddl.clear();
-                // What it staged is of no use to anybody any more.
+                open.deferred.take();
+                // The staged rows can never be committed, so data nodes may discard them now.
                 if let Some(writes) = open.writes.take() {
                     writes.abort().await;
                 }
@@ -110,7 +124,8 @@ impl Session {
     }
 
     pub(super) fn check_not_failed(&self, statement: &Statement) -> Result<(), SqlError> {
-        let ends = matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. });
+        let ends =
+            matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. } | Statement::RollbackTo { .. });
         if ends || self.transaction_status() != TransactionStatus::Failed {
             return Ok(());
         }
@@ -122,7 +137,7 @@ impl Session {
         let read_only = self.settings().text("default_transaction_read_only").to_owned();
         let mut settings = self.settings();
         settings.begin();
-        // Values of the registry itself; they cannot be refused.
+        // These values come from the settings themselves, so they are always valid.
         let _ = settings.set("transaction_isolation", &isolation, true);
         let _ = settings.set("transaction_read_only", &read_only, true);
         drop(settings);
@@ -133,15 +148,20 @@ impl Session {
             writes: None,
             command: 0,
             snapshot: None,
+            named: NamedTables::default(),
             ddl: Vec::new(),
+            deferred: Deferred::default(),
             overlay: Overlay::default(),
             overlay_bytes: 0,
+            savepoints: Vec::new(),
+            writers: 0,
+            follow_ups: Vec::new(),
         });
     }
 
     pub(super) fn begin(&mut self, modes: TransactionModes, start: bool) -> Result<Outcome, SqlError> {
         match &mut self.transaction {
-            // Statements of the message that came before it are part of it.
+            // Earlier statements of the same message become part of the transaction.
             Some(open) if open.implicit => open.implicit = false,
             Some(_) => self.notice("WARNING", "25001", "there is already a transaction in progress"),
             None => self.open(false),
@@ -151,7 +171,7 @@ impl Session {
         Ok(Outcome::Done { tag: tag.to_owned() })
     }
 
-    /// SET TRANSACTION, or SET SESSION CHARACTERISTICS.
+    /// SET TRANSACTION or SET SESSION CHARACTERISTICS.
     pub(super) fn set_modes(&mut self, modes: TransactionModes, session: bool) -> Result<(), SqlError> {
         if let Some(isolation) = modes.isolation {
             check_isolation(isolation)?;
@@ -168,6 +188,11 @@ impl Session {
             self.settings().set(name, if read_only { "on" } else { "off" }, !session)?;
         }
         Ok(())
+    }
+
+    /// Whether all statements of the open transaction read the same snapshot.
+    pub(super) fn keeps_snapshot(&self) -> bool {
+        self.transaction.is_some() && self.isolation().keeps_snapshot()
     }
 
     fn isolation(&self) -> Isolation {
@@ -212,9 +237,19 @@ impl Session {
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), SqlError> {
-        let Some(open) = self.transaction.take() else { return Ok(()) };
+        if let Err(error) = self.cursors.hold().await {
+            self.rollback().await;
+            return Err(error);
+        }
+        let Some(mut open) = self.transaction.take() else { return Ok(()) };
+        open.settle();
+        let follow_ups = std::mem::take(&mut open.follow_ups);
         let committed = self.commit_open(open).await;
+        self.cursors.end(committed.is_ok());
         self.settings().end(committed.is_ok());
+        if committed.is_ok() && !follow_ups.is_empty() {
+            Box::pin(self.run_steps(&follow_ups, &CancellationToken::new())).await?;
+        }
         committed
     }
 
@@ -256,9 +291,10 @@ impl Session {
         Ok(())
     }
 
-    /// One entry for all of it.
+    /// Proposes all DDL of a transaction as one catalog entry.
     async fn commit_ddl(&self, mut ddl: Vec<Command>) -> Result<CatalogVersion, Refusal> {
         let cluster = &self.gateway.cluster;
+        self.end_pending(&mut ddl);
         let sealed = self.seal_for(&mut ddl).await?;
         match cluster.meta.propose(Command::Batch(ddl), meta_deadline()).await {
             Ok((_, version)) => Ok(version),
@@ -270,18 +306,31 @@ impl Session {
         }
     }
 
+    /// Saves the current values of sequences that the transaction created, so that they continue from there.
+    fn end_pending(&self, ddl: &mut [Command]) {
+        for command in ddl {
+            if let Command::CreateObject { object, .. } = command
+                && let Some(left) = self.gateway.sequences.end_pending(object.oid)
+            {
+                object.kind = ObjectKind::Sequence(left);
+            }
+        }
+    }
+
     pub(super) async fn rollback(&mut self) {
-        let Some(open) = self.transaction.take() else { return };
+        self.cursors.end(false);
+        let Some(mut open) = self.transaction.take() else { return };
+        self.end_pending(&mut open.ddl);
         if let Some(writes) = open.writes {
             writes.abort().await;
         }
         self.settings().end(false);
     }
 
-    /// A timestamp and the catalog for the next statement (R1, R2).
+    /// Gets a timestamp and the catalog for the next statement (R1, R2).
     pub(super) async fn moment(&mut self, cancel: &CancellationToken) -> Result<Moment, SqlError> {
         let gateway = Arc::clone(&self.gateway);
-        let keeps = self.transaction.is_some() && self.isolation().keeps_snapshot();
+        let keeps = self.keeps_snapshot();
         let kept = self.transaction.as_ref().and_then(|open| open.snapshot).filter(|_| keeps);
         let (snapshot, version) = match kept {
             Some(kept) => kept,
@@ -290,6 +339,10 @@ impl Session {
         let view = cancellable(cancel, gateway.cluster.catalog.wait_for(version, meta_deadline())).await?;
         let mut command = 0;
         if let Some(open) = &mut self.transaction {
+            open.settle();
+            if let Some(table) = open.named.changed_in(&view).filter(|_| keeps) {
+                return Err(Refusal::Conflict(format!("table \"{table}\" was dropped or changed")).into());
+            }
             open.snapshot = keeps.then_some((snapshot, version));
             command = open.command;
             open.command += 1;
@@ -297,7 +350,7 @@ impl Session {
         Ok(Moment { snapshot, version, view, command: CommandId(command) })
     }
 
-    /// What a statement of this moment reads.
+    /// The snapshot, version and own writes that a statement reads by.
     pub(super) fn read_stamp(&self, moment: &Moment) -> ReadStamp {
         let own = self.transaction.as_ref().and_then(|open| open.writes.as_ref());
         ReadStamp {
@@ -308,7 +361,7 @@ impl Session {
         }
     }
 
-    /// Keeps rows of a table that this transaction made, until it commits.
+    /// Keeps rows in memory until the commit, for a table that this transaction created.
     pub(super) fn keep_rows(&mut self, index: usize, batch: RecordBatch) -> Result<(), SqlError> {
         let Some(open) = &mut self.transaction else {
             return Err(SqlError::new("XX000", "rows of an uncommitted table outside of its transaction"));
@@ -326,10 +379,23 @@ impl Session {
     }
 }
 
-/// Rows held in memory for tables that are not committed.
+impl Open {
+    /// Makes the changes by functions a part of the DDL, in the order of the statements.
+    pub(super) fn settle(&mut self) {
+        for command in self.deferred.take() {
+            if !matches!(command, Command::ChangeDimensions(_)) {
+                self.overlay.jobs.push(command.clone());
+            }
+            self.ddl.push(command);
+        }
+    }
+}
+
+/// Maximum size of rows in memory for tables that are not committed yet.
 const PENDING_BYTES_MAX: usize = 64 << 20;
 
-/// R25: the DDL of a transaction stands, its rows may not. No error may say that surely nothing was applied.
+/// Changes an error of the rows' commit after the DDL was committed. Such an error must not claim that nothing was
+/// applied (R25).
 fn partly_applied(refusal: Refusal) -> Refusal {
     match refusal {
         Refusal::OutcomeUnknown(_) => refusal,

@@ -1,4 +1,4 @@
-//! INSERT: rows of expressions or of a query, through a transaction of the statement's own or the open one.
+//! INSERT: writes rows of expressions or of a query, within the open transaction or one of the statement's own.
 
 use std::borrow::Cow;
 use std::sync::Arc;
@@ -14,10 +14,13 @@ use meridian_client::cluster::Transaction;
 use meridian_pgtypes::{ColumnBuilder, Format};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::role::Privileges;
 use meridian_proto::schema::Column;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::keeper::{Admitted, Keeper, Upsert, Watch, learn_types};
 use super::query::{check_parameters, types_of};
 use super::rows::{RowMaker, assign, positions, read_by};
 use super::transaction::Moment;
@@ -26,38 +29,85 @@ use crate::exec::catalog::{Found, StatementCatalog};
 use crate::exec::stream::{cancellable, check, start};
 use crate::exec::texts::texts_of;
 use crate::outcome::Outcome;
+use crate::sql::functions::convert::cast_value;
 use crate::sql::plan::{Planning, bind, one_row, parameter_types};
-use crate::sql::statement::{Insert, InsertSource, Name};
+use crate::sql::statement::{ConflictTarget, Insert, InsertSource};
 
-/// Rows of a VALUES list that are sent in one batch.
+/// Number of rows of a VALUES list that are sent in one batch.
 const BATCH_ROWS: usize = 65_536;
-/// Expressions of VALUES that are worked out by one plan.
+/// Maximum number of expressions in VALUES that are evaluated by one plan.
 const CELLS_PER_PLAN: usize = 500;
 
-/// Where a statement's rows go.
+/// Destination of a statement's rows, with its progress.
 pub(super) struct Sink {
     pub target: Found,
     pub table: Arc<Table>,
     pub moment: Moment,
-    /// Of the statement's own transaction, if it has one.
+    /// Transaction of this statement; `None` inside an open transaction, and before the first rows are sent.
     own: Option<Transaction>,
-    /// The newest batch: the last one of all may be committed in one phase.
+    /// Newest batch, which is not sent yet: the last batch of a statement may be written and committed in one phase.
     held: Option<RecordBatch>,
     rows: u64,
+    /// All written rows; `None` without RETURNING.
+    returned: Option<Vec<RecordBatch>>,
+    guard: Option<Guard>,
+}
+
+/// Checks of constraints that involve other rows: keys and foreign keys.
+struct Guard {
+    watch: Option<Watch>,
+    upsert: Option<Upsert>,
+    catalog: StatementCatalog,
+    cancel: CancellationToken,
 }
 
 impl Sink {
     pub(super) fn new(target: Found, table: Arc<Table>, moment: Moment) -> Self {
-        Self { target, table, moment, own: None, held: None, rows: 0 }
+        Self { target, table, moment, own: None, held: None, rows: 0, returned: None, guard: None }
+    }
+
+    /// Adds checks of keys and foreign keys if the table has any.
+    pub(super) fn guarded(
+        mut self,
+        upsert: Option<Upsert>,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Self {
+        let watch = Watch::new(&self.table);
+        let points = self.table.constraints.iter().any(|constraint| constraint.foreign().is_some());
+        if watch.is_some() || points {
+            self.guard = Some(Guard { watch, upsert, catalog: catalog.clone(), cancel: cancel.clone() });
+        }
+        self
     }
 }
 
-impl StatementCatalog {
-    /// A table to write to.
-    pub(super) fn target(&self, name: &Name) -> Result<(Found, Arc<Table>), SqlError> {
-        let found = self.resolve(name).ok_or_else(|| name.not_found())?;
-        let table = self.table_of(&found);
-        Ok((found, table))
+impl Guard {
+    /// Checks new rows. Returns the rows to insert, and the rows that ON CONFLICT changed instead.
+    async fn admit(
+        &mut self,
+        keeper: &mut Keeper,
+        target: &Found,
+        table: &Arc<Table>,
+        batch: RecordBatch,
+        format: &Format,
+    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
+        let none = batch.slice(0, 0);
+        let Some(watch) = &mut self.watch else {
+            keeper.check_references(table, &none, &batch, format).await?;
+            return Ok((batch, none));
+        };
+        let Admitted { gone, changed, new, now } =
+            keeper.admit(watch, target, &batch, self.upsert.as_ref(), format).await?;
+        keeper.check_references(table, &none, &new, format).await?;
+        if gone.num_rows() > 0 {
+            keeper.check_references(table, &gone, &changed, format).await?;
+            match target {
+                Found::Pending(index) => keeper.pending.push((*index, gone, changed.clone())),
+                Found::Stored(_) => keeper.writes.change(table, &gone, &changed, now.moment.stamp(), false).await?,
+            }
+        }
+        Ok((new, changed))
     }
 }
 
@@ -72,8 +122,29 @@ impl Session {
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
         let (target, table) = catalog.target(&insert.table)?;
+        let updates = insert.conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
+        // The key of the conflict is read, and so are the returned columns.
+        let reads = insert.returning.is_some()
+            || insert.conflict.as_ref().is_some_and(|conflict| conflict.target != ConflictTarget::Any);
+        let mut needed = Privileges::INSERT;
+        if updates {
+            needed = needed.with(Privileges::UPDATE);
+        }
+        if reads {
+            needed = needed.with(Privileges::SELECT);
+        }
+        catalog.check_table(&table, needed)?;
         let given = positions(&table, &insert.columns)?;
-        let mut sink = Sink::new(target, table, moment);
+        let upsert = match &insert.conflict {
+            None => None,
+            Some(conflict) => {
+                let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
+                Some(Upsert::new(conflict, &table, &planning, &self.gateway.base, parameters)?)
+            }
+        };
+        let mut sink = Sink::new(target, table, moment).guarded(upsert, &catalog, cancel);
+        sink.returned = insert.returning.is_some().then(Vec::new);
+        check_generated(&sink.table, insert, &given)?;
         match &insert.source {
             InsertSource::Query(query) => {
                 self.insert_query(&mut sink, &catalog, insert, query, given, parameters, cancel).await?;
@@ -90,17 +161,37 @@ impl Session {
             }
         }
         check(cancel)?;
-        // From here on it is not cancelled: the outcome would be unknown.
+        // Not cancelled from here on, since the outcome would be unknown.
+        let (table, returned) = (Arc::clone(&sink.table), sink.returned.take());
         let rows = self.finish(sink).await?;
-        Ok(Outcome::Done { tag: format!("INSERT 0 {rows}") })
+        match (&insert.returning, returned) {
+            (Some(returning), Some(written)) => {
+                self.returned(returning, &table, written, &catalog, parameters, "INSERT 0", cancel).await
+            }
+            _ => Ok(Outcome::Done { tag: format!("INSERT 0 {rows}") }),
+        }
     }
 
-    /// Sends a batch of whole rows.
+    /// Writes a batch of whole rows.
     pub(super) async fn send(&mut self, sink: &mut Sink, batch: RecordBatch) -> Result<(), SqlError> {
         if batch.num_rows() == 0 {
             return Ok(());
         }
+        let batch = match sink.guard.take() {
+            None => batch,
+            Some(mut guard) => {
+                let admitted = self.admit(sink, &mut guard, batch).await;
+                sink.guard = Some(guard);
+                admitted?
+            }
+        };
+        if batch.num_rows() == 0 {
+            return Ok(());
+        }
         sink.rows += batch.num_rows() as u64;
+        if let Some(returned) = &mut sink.returned {
+            returned.push(batch.clone());
+        }
         if let Found::Pending(index) = sink.target {
             return self.keep_rows(index, batch);
         }
@@ -117,7 +208,46 @@ impl Session {
         Ok(())
     }
 
-    /// Waits until all rows are durable, and commits them unless a transaction is open. Number of rows.
+    /// Checks new rows against keys and foreign keys, and applies ON CONFLICT. Returns the rows that are left to
+    /// insert.
+    async fn admit(&mut self, sink: &mut Sink, guard: &mut Guard, batch: RecordBatch) -> Result<RecordBatch, SqlError> {
+        if let Some(watch) = guard.watch.as_mut().filter(|watch| watch.is_full()) {
+            self.send_all(sink).await?;
+            watch.forget();
+        }
+        let format = self.format();
+        let mut keeper = self.keeper(sink.own.take(), &guard.catalog, sink.moment.command, &guard.cancel);
+        let admitted = guard.admit(&mut keeper, &sink.target, &sink.table, batch, &format).await;
+        sink.own = self.give_back(keeper)?;
+        let (new, changed) = admitted?;
+        sink.rows += changed.num_rows() as u64;
+        if let Some(returned) = sink.returned.as_mut().filter(|_| changed.num_rows() > 0) {
+            returned.push(changed);
+        }
+        Ok(new)
+    }
+
+    /// Sends all rows so far and waits until they are stored, so that later reads of this statement see them.
+    async fn send_all(&mut self, sink: &mut Sink) -> Result<(), SqlError> {
+        let stamp = sink.moment.stamp();
+        if let (Some(own), Some(held)) = (&mut sink.own, sink.held.take()) {
+            own.send(&sink.table, held, stamp).await?;
+        }
+        let writes = match &mut self.transaction {
+            Some(open) => {
+                open.command += 1;
+                open.writes.as_mut()
+            }
+            None => sink.own.as_mut(),
+        };
+        if let Some(writes) = writes {
+            writes.settle().await?;
+        }
+        sink.moment.command.0 += 1;
+        Ok(())
+    }
+
+    /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
     pub(super) async fn finish(&mut self, mut sink: Sink) -> Result<u64, SqlError> {
         if let Some(open) = &mut self.transaction {
             if let Some(writes) = &mut open.writes {
@@ -125,9 +255,12 @@ impl Session {
             }
             return Ok(sink.rows);
         }
+        let mut own = sink.own.take();
         if let Some(held) = sink.held.take() {
-            let mut own = sink.own.take().unwrap_or_else(|| self.gateway.transactions.begin());
+            let own = own.get_or_insert_with(|| self.gateway.transactions.begin());
             own.finish_insert(&sink.table, held, sink.moment.stamp()).await?;
+        }
+        if let Some(own) = own {
             own.commit().await.map_err(meridian_proto::Refusal::from)?;
         }
         Ok(sink.rows)
@@ -203,7 +336,7 @@ impl Session {
         Ok(())
     }
 
-    /// Values of the cells that are not plain constants, by row and column.
+    /// Values of all cells that are not plain constants, by row and column.
     async fn evaluate_cells(
         &self,
         planning: &Planning<'_>,
@@ -264,7 +397,7 @@ impl Session {
         row.ok_or_else(|| SqlError::new("XX000", "an expression gave no row"))
     }
 
-    /// Types of an INSERT's parameters: a bare one has its column's.
+    /// Types of an INSERT's parameters. A parameter that is a column's whole value has the column's type.
     pub(super) async fn describe_insert(
         &mut self,
         insert: &Insert,
@@ -282,6 +415,34 @@ impl Session {
     }
 }
 
+/// Refuses values for generated columns.
+fn check_generated(table: &Table, insert: &Insert, given: &[usize]) -> Result<(), SqlError> {
+    let (width, is_said): (usize, Box<dyn Fn(usize) -> bool>) = match &insert.source {
+        InsertSource::Defaults => return Ok(()),
+        InsertSource::Values(rows) => {
+            let said = |index: usize| rows.iter().any(|row| row.get(index).is_some_and(Option::is_some));
+            (rows.first().map_or(0, Vec::len), Box::new(said))
+        }
+        // Without column names, a query provides values only for its own number of columns.
+        InsertSource::Query(_) => (if insert.columns.is_empty() { 0 } else { given.len() }, Box::new(|_| true)),
+    };
+    for (index, position) in given.iter().take(width).enumerate() {
+        let column = &table.schema.columns[*position];
+        let detail = match table.generated(column.id) {
+            Some(GeneratedKind::Stored(_)) => format!("Column \"{}\" is a generated column.", column.name),
+            Some(GeneratedKind::Identity { is_always: true }) => {
+                format!("Column \"{}\" is an identity column defined as GENERATED ALWAYS.", column.name)
+            }
+            _ => continue,
+        };
+        if is_said(index) {
+            let message = format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name);
+            return Err(SqlError::new("428C9", message).with_detail(detail));
+        }
+    }
+    Ok(())
+}
+
 fn insert_types(
     planning: &Planning,
     catalog: &StatementCatalog,
@@ -291,6 +452,9 @@ fn insert_types(
     let (_, table) = catalog.target(&insert.table)?;
     let given = positions(&table, &insert.columns)?;
     let mut known = known.to_vec();
+    if let Some(conflict) = &insert.conflict {
+        learn_types(conflict, &table, planning, &mut known)?;
+    }
     match &insert.source {
         InsertSource::Defaults => Ok(vec![]),
         InsertSource::Values(rows) => {
@@ -334,26 +498,16 @@ fn insert_types(
     }
 }
 
-fn learn(known: &mut Vec<Option<SqlType>>, number: usize, sql_type: &SqlType) {
+pub(super) fn learn(known: &mut Vec<Option<SqlType>>, number: usize, sql_type: &SqlType) {
     if known.len() < number {
         known.resize(number, None);
     }
     known[number - 1].get_or_insert_with(|| sql_type.clone());
 }
 
-/// The query's columns as values for the table's.
+/// Converts a query's columns to the types of the table's columns.
 fn assigned(plan: LogicalPlan, table: &Table, given: &[usize], format: &Arc<Format>) -> Result<LogicalPlan, SqlError> {
-    // A literal in the select list has no type of its own.
-    let literals: Vec<Option<Expr>> = match &plan {
-        LogicalPlan::Projection(projection) => {
-            let literal = |expr: &Expr| match expr.clone().unalias() {
-                literal @ Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) => Some(literal),
-                _ => None,
-            };
-            projection.expr.iter().map(literal).collect()
-        }
-        _ => vec![None; given.len()],
-    };
+    let literals = literals(&plan, given.len());
     let schema = Arc::clone(plan.schema());
     let mut exprs = Vec::with_capacity(given.len());
     for (index, (position, column)) in given.iter().zip(schema.columns()).enumerate() {
@@ -363,6 +517,18 @@ fn assigned(plan: LogicalPlan, table: &Table, given: &[usize], format: &Arc<Form
         exprs.push(expr.alias(format!("c{index}")));
     }
     Ok(LogicalPlanBuilder::from(plan).project(exprs)?.build()?)
+}
+
+/// The untyped literals in a select list, by position.
+pub(super) fn literals(plan: &LogicalPlan, width: usize) -> Vec<Option<Expr>> {
+    let literal = |expr: &Expr| match expr.clone().unalias() {
+        literal @ Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) => Some(literal),
+        _ => None,
+    };
+    match plan {
+        LogicalPlan::Projection(projection) => projection.expr.iter().map(literal).collect(),
+        _ => vec![None; width],
+    }
 }
 
 fn check_widths(rows: &[Vec<Option<ast::Expr>>], given: &[usize], named: bool) -> Result<(), SqlError> {
@@ -383,14 +549,14 @@ fn check_width(width: usize, given: &[usize], named: bool) -> Result<(), SqlErro
     Ok(())
 }
 
-/// One value of a VALUES list. Most are constants, which need no plan.
+/// One value of a VALUES list. Most values are constants, which are read without a plan.
 enum Cell<'a> {
     Default,
     Null,
     Text(&'a str),
     Number(String),
     Bool(bool),
-    /// From 1.
+    /// A parameter, counted from 1.
     Parameter(usize),
     Expression(&'a ast::Expr),
 }
@@ -413,7 +579,7 @@ impl<'a> Cell<'a> {
             },
             ast::Expr::UnaryOp { op: UnaryOperator::Minus, expr: inner } => match inner.as_ref() {
                 ast::Expr::Value(value) => match &value.value {
-                    // A number is a numeric, which has no negative zero.
+                    // A number literal is a numeric, which has no negative zero.
                     Value::Number(number, _) if number.bytes().all(|b| matches!(b, b'0' | b'.')) => {
                         Self::Number(number.clone())
                     }
@@ -426,13 +592,13 @@ impl<'a> Cell<'a> {
         }
     }
 
-    /// Whether its text is what a value of the type is read from.
+    /// Whether the value's text can be read directly as a value of the type.
     fn is_plain_for(&self, sql_type: &SqlType) -> bool {
         match self {
             Self::Null | Self::Text(_) | Self::Parameter(_) => true,
             Self::Bool(_) => *sql_type == SqlType::Bool,
             Self::Number(number) => match sql_type {
-                // `1.5` is rounded by a cast.
+                // A number such as `1.5` must be rounded by a cast.
                 SqlType::Int2 | SqlType::Int4 | SqlType::Int8 => !number.contains(['.', 'e', 'E', '_', 'x', 'o', 'b']),
                 SqlType::Float4 | SqlType::Float8 | SqlType::Numeric(_) => !number.contains(['_', 'x', 'o', 'b']),
                 _ => false,
@@ -441,7 +607,7 @@ impl<'a> Cell<'a> {
         }
     }
 
-    /// A constant that its column cannot take as it stands, for the casts and their errors.
+    /// The constant as an expression, for values that need a cast or fail with one.
     fn expression(&self) -> ast::Expr {
         let value = match self {
             Self::Number(number) => Value::Number(number.clone(), false),
@@ -460,7 +626,7 @@ fn build_column<'a>(
     parameters: &[ScalarValue],
     format: &Format,
 ) -> Result<ArrayRef, SqlError> {
-    // Lengths are looked at when the row is made.
+    // Lengths are checked when the row is built.
     let read_as = match &column.sql_type {
         SqlType::Varchar(_) | SqlType::Char(_) => &SqlType::Text,
         other => other,
@@ -487,7 +653,7 @@ fn build_column<'a>(
                 continue;
             }
         };
-        // The first value that is not read from text: those before it become values, too.
+        // This value is not read from a text. So the column continues as a list of values, which the earlier ones join.
         if scalars.is_none() {
             let read = builder.finish();
             let before = (0..read.len()).map(|row| ScalarValue::try_from_array(&read, row));
@@ -512,5 +678,5 @@ fn parameter(parameters: &[ScalarValue], number: usize, column: &Column) -> Resu
         "column \"{}\" is of type {} but parameter ${number} is not of that type",
         column.name, column.sql_type
     );
-    value.cast_to(&wanted).map_err(|_| SqlError::new("42804", message))
+    cast_value(value, &column.sql_type, &Format::default()).map_err(|_| SqlError::new("42804", message))
 }

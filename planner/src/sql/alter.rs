@@ -1,10 +1,13 @@
-//! `ALTER TABLE ... SET (timescaledb.compress ...)`. sqlparser takes no dotted options, so the statement is read token by
-//! token; what the options' texts say is read as TimescaleDB reads it: as lists of GROUP BY and ORDER BY.
+//! `ALTER TABLE ... SET (timescaledb.compress ...)`. sqlparser knows no dotted options, so the statement is read token
+//! by token. The texts of the options are read as in TimescaleDB: as lists of GROUP BY and ORDER BY.
 
+use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::compression::{CompressionChange, OrderByName};
 
+use super::parse::parse_sql;
 use super::statement::{AlterTable, CompressionOptions, Name, Statement};
+use super::table_change;
 use super::tokens::{Cursor, tokenize};
 use crate::error::SqlError;
 
@@ -17,8 +20,9 @@ struct Definition {
     value: Option<String>,
 }
 
-/// Reads from ALTER on.
+/// Reads a statement from the word ALTER on.
 pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let all = cursor.rest();
     cursor.skip(2);
     let if_exists = cursor.eat_words(&["if", "exists"]);
     let _ = cursor.eat_word("only");
@@ -27,8 +31,10 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let table = Name { schema, name };
     let resets = cursor.is_word("reset");
     if !(resets || cursor.is_word("set")) || cursor.rest().get(1).map(|token| &token.token) != Some(&Token::LParen) {
-        return Err(SqlError::unsupported("ALTER TABLE is not supported")
-            .with_hint("Supported is ALTER TABLE ... SET (timescaledb.compress, ...)."));
+        return match parse_sql(cursor.text, all)? {
+            ast::Statement::AlterTable(alter) => Ok(Statement::ChangeTable(table_change::alter_table(alter)?.into())),
+            _ => Err(cursor.error()),
+        };
     }
     cursor.skip(2);
     let definitions = definitions(cursor)?;
@@ -40,7 +46,7 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::AlterTable(AlterTable { table, if_exists, options }.into()))
 }
 
-/// Up to the closing parenthesis.
+/// Reads the options up to the closing parenthesis.
 fn definitions(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
     let mut definitions = Vec::new();
     loop {
@@ -54,7 +60,7 @@ fn definitions(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
     }
 }
 
-/// A text, a number or a word, as PostgreSQL's `def_arg`.
+/// Reads an option's value: a text, a number or a word, as PostgreSQL's `def_arg`.
 fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
     if let Some(text) = cursor.string() {
         return Ok(text);
@@ -110,7 +116,7 @@ fn compression_options(definitions: Vec<Definition>, resets: bool) -> Result<Com
     Ok(options)
 }
 
-/// Any beginning of a word that means one of the two, as `boolin` reads it.
+/// Reads a boolean as PostgreSQL's `boolin` does: any beginning of a word for true or false will do.
 fn boolean(name: &str, text: &str) -> Result<bool, SqlError> {
     let folded = text.trim().to_ascii_lowercase();
     let begins = |words: &[&str]| !folded.is_empty() && words.iter().any(|word| word.starts_with(&folded));
@@ -125,7 +131,7 @@ fn boolean(name: &str, text: &str) -> Result<bool, SqlError> {
 }
 
 impl CompressionOptions {
-    /// What they ask for; `None`: to turn compression off.
+    /// The change of the compression settings; `None` turns compression off.
     pub(crate) fn change(&self) -> Result<Option<CompressionChange>, SqlError> {
         if !self.compress {
             if self.segment_by.is_some() || self.order_by.is_some() {
@@ -175,7 +181,7 @@ fn order_column(cursor: &mut Cursor) -> Result<OrderByName, SqlError> {
     Ok(OrderByName { column, descending, nulls_first })
 }
 
-/// `None`: it is no such list. An empty text is an empty list.
+/// Reads a list of columns; `None` if the text is no such list. An empty text is an empty list.
 fn column_list<T>(text: &str, one: impl Fn(&mut Cursor) -> Result<T, SqlError>) -> Option<Vec<T>> {
     let tokens = tokenize(text).ok()?;
     let mut cursor = Cursor::new(text, &tokens);

@@ -1,5 +1,5 @@
-//! Types of `value op ANY (array)` and ALL: a literal or parameter without a type takes that of the other side, numbers
-//! of several types meet in a common one.
+//! Types of `value op ANY (array)` and ALL. A literal or parameter without a type takes the type of the other side.
+//! Numbers of different types are converted to a common one.
 
 use std::sync::Arc;
 
@@ -15,9 +15,10 @@ use super::comparisons::{known_type, no_operator};
 use super::errors::external;
 use super::functions::convert::constant;
 use super::functions::quantified::{Comparison, quantified};
+use super::numerics;
 use crate::error::SqlError;
 
-/// `value symbol ANY (array)`, typed.
+/// Plans `value symbol ANY (array)` with both sides converted to one type.
 pub(super) fn plan(
     value: Expr,
     (symbol, all): (&str, bool),
@@ -49,7 +50,7 @@ pub(super) fn plan(
     Ok(quantified(value, comparison, all, array))
 }
 
-/// Literals may have more digits, and more letters, than the column.
+/// The type without its limits: a literal may have more digits or letters than the column that it is compared with.
 fn unlimited(sql_type: SqlType) -> SqlType {
     match sql_type {
         SqlType::Numeric(_) => SqlType::Numeric(None),
@@ -58,8 +59,8 @@ fn unlimited(sql_type: SqlType) -> SqlType {
     }
 }
 
-/// An operand without a type as one of `wanted`.
-fn typed(expr: Expr, known: Option<&SqlType>, wanted: SqlType, format: &Format) -> Result<Expr> {
+/// Gives an operand without a type the type `wanted`.
+pub(super) fn typed(expr: Expr, known: Option<&SqlType>, wanted: SqlType, format: &Format) -> Result<Expr> {
     if known.is_some() {
         return Ok(expr);
     }
@@ -75,13 +76,16 @@ fn typed(expr: Expr, known: Option<&SqlType>, wanted: SqlType, format: &Format) 
     })
 }
 
-/// Both in one type. `None`: there is no operator between them.
+/// Converts both sides to one type; `None` if no operator compares them.
 fn common(value: Expr, array: Expr, schema: &DFSchema) -> Result<Option<(Expr, Expr)>> {
     let (left, list) = (value.get_type(schema)?, array.get_type(schema)?);
     let DataType::List(item) = &list else { return Ok(None) };
     let right = item.data_type().clone();
-    if left == right {
+    if left == right && !numerics::is_unlimited(&left) {
         return Ok(Some((value, array)));
+    }
+    if numerics::is_unlimited(&left) || numerics::is_unlimited(&right) {
+        return Ok(numerics::keys(value, &left, array, &right));
     }
     if !(left.is_numeric() && right.is_numeric()) {
         return Ok(None);

@@ -1,5 +1,5 @@
-//! TimescaleDB's functions that a gateway answers itself: their parameters in order, with what is taken for those left
-//! out, so that what is planned has them by position.
+//! TimescaleDB's functions that a gateway answers itself. Their parameters stand here in order, with the defaults of
+//! omitted ones, so that every planned call has its arguments by position.
 
 use datafusion::sql::sqlparser::ast::{
     self, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, ObjectNamePart,
@@ -15,19 +15,21 @@ use crate::error::SqlError;
 pub(super) enum Shape {
     /// One value per call.
     Scalar,
-    /// Rows of one column, which is named as the table.
+    /// Rows of one column, which has the table's name.
     SetOfScalars,
     Table,
+    /// One row of several columns: a record in a SELECT list, a table in FROM.
+    Record,
     /// Called by CALL only.
     Procedure,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Otherwise {
-    /// Must be given.
+    /// The argument is required.
     Refuse,
     Null,
-    /// Only the last can be.
+    /// The argument is omitted from the planned call. Only the last parameter may be of this kind.
     LeaveOut,
 }
 
@@ -39,7 +41,23 @@ pub(super) struct Callable {
 
 const OF_HYPERTABLE: &[(&str, Otherwise)] = &[("hypertable", Otherwise::Refuse)];
 
-const CALLABLES: [Callable; 10] = [
+/// Parameters of the procedures that jobs call.
+const OF_PROCEDURE: &[(&str, Otherwise)] = &[("job_id", Otherwise::Refuse), ("config", Otherwise::Refuse)];
+
+/// Parameters of functions that add a policy.
+const fn policy(relation: &'static str, age: &'static str, created: &'static str) -> [(&'static str, Otherwise); 7] {
+    [
+        (relation, Otherwise::Refuse),
+        (age, Otherwise::Null),
+        ("if_not_exists", Otherwise::Null),
+        ("schedule_interval", Otherwise::Null),
+        ("initial_start", Otherwise::Null),
+        ("timezone", Otherwise::Null),
+        (created, Otherwise::Null),
+    ]
+}
+
+const CALLABLES: [Callable; 28] = [
     Callable {
         name: "show_chunks",
         shape: Shape::SetOfScalars,
@@ -51,6 +69,122 @@ const CALLABLES: [Callable; 10] = [
             ("created_after", Otherwise::Null),
         ],
     },
+    Callable {
+        name: "drop_chunks",
+        shape: Shape::SetOfScalars,
+        parameters: &[
+            ("relation", Otherwise::Refuse),
+            ("older_than", Otherwise::Null),
+            ("newer_than", Otherwise::Null),
+            ("verbose", Otherwise::Null),
+            ("created_before", Otherwise::Null),
+            ("created_after", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "set_chunk_time_interval",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("hypertable", Otherwise::Refuse),
+            ("chunk_time_interval", Otherwise::Refuse),
+            ("dimension_name", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "set_partitioning_interval",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("hypertable", Otherwise::Refuse),
+            ("partition_interval", Otherwise::Refuse),
+            ("dimension_name", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "set_integer_now_func",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("hypertable", Otherwise::Refuse),
+            ("integer_now_func", Otherwise::Refuse),
+            ("replace_if_exists", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "attach_tablespace",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("tablespace", Otherwise::Refuse),
+            ("hypertable", Otherwise::Refuse),
+            ("if_not_attached", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "detach_tablespace",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("tablespace", Otherwise::Refuse),
+            ("hypertable", Otherwise::Null),
+            ("if_attached", Otherwise::Null),
+        ],
+    },
+    Callable { name: "detach_tablespaces", shape: Shape::Scalar, parameters: OF_HYPERTABLE },
+    Callable { name: "show_tablespaces", shape: Shape::SetOfScalars, parameters: OF_HYPERTABLE },
+    Callable {
+        name: "add_retention_policy",
+        shape: Shape::Scalar,
+        parameters: &policy("relation", "drop_after", "drop_created_before"),
+    },
+    Callable {
+        name: "remove_retention_policy",
+        shape: Shape::Scalar,
+        parameters: &[("relation", Otherwise::Refuse), ("if_exists", Otherwise::Null)],
+    },
+    Callable {
+        name: "add_compression_policy",
+        shape: Shape::Scalar,
+        parameters: &policy("hypertable", "compress_after", "compress_created_before"),
+    },
+    Callable {
+        name: "remove_compression_policy",
+        shape: Shape::Scalar,
+        parameters: &[("hypertable", Otherwise::Refuse), ("if_exists", Otherwise::Null)],
+    },
+    Callable {
+        name: "add_job",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("proc", Otherwise::Refuse),
+            ("schedule_interval", Otherwise::Refuse),
+            ("config", Otherwise::Null),
+            ("initial_start", Otherwise::Null),
+            ("scheduled", Otherwise::Null),
+            ("check_config", Otherwise::Null),
+            ("fixed_schedule", Otherwise::Null),
+            ("timezone", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "alter_job",
+        shape: Shape::Record,
+        parameters: &[
+            ("job_id", Otherwise::Refuse),
+            ("schedule_interval", Otherwise::Null),
+            ("max_runtime", Otherwise::Null),
+            ("max_retries", Otherwise::Null),
+            ("retry_period", Otherwise::Null),
+            ("scheduled", Otherwise::Null),
+            ("config", Otherwise::Null),
+            ("next_start", Otherwise::Null),
+            ("if_exists", Otherwise::Null),
+            ("check_config", Otherwise::Null),
+            ("fixed_schedule", Otherwise::Null),
+            ("initial_start", Otherwise::Null),
+            ("timezone", Otherwise::Null),
+        ],
+    },
+    Callable { name: "delete_job", shape: Shape::Scalar, parameters: &[("job_id", Otherwise::Refuse)] },
+    Callable { name: "run_job", shape: Shape::Procedure, parameters: &[("job_id", Otherwise::Refuse)] },
+    Callable { name: "policy_retention", shape: Shape::Procedure, parameters: OF_PROCEDURE },
+    Callable { name: "policy_compression", shape: Shape::Procedure, parameters: OF_PROCEDURE },
     Callable { name: "chunk_compression_stats", shape: Shape::Table, parameters: OF_HYPERTABLE },
     Callable { name: "hypertable_compression_stats", shape: Shape::Table, parameters: OF_HYPERTABLE },
     Callable { name: "hypertable_detailed_size", shape: Shape::Table, parameters: OF_HYPERTABLE },
@@ -74,7 +208,7 @@ const CALLABLES: [Callable; 10] = [
     },
 ];
 
-/// The name under which a procedure is planned: no client can write it.
+/// The name under which a procedure is planned. No client can write it.
 pub(crate) fn hidden_name(name: &str) -> String {
     format!("{HIDDEN}{name}")
 }
@@ -84,7 +218,7 @@ impl Callable {
         CALLABLES.iter().find(|callable| callable.name == name)
     }
 
-    /// The arguments by position.
+    /// Puts the arguments in the order of the parameters.
     pub(super) fn arguments(&self, given: &[FunctionArg]) -> Result<Vec<FunctionArg>, SqlError> {
         let mut values: Vec<Option<Expr>> = vec![None; self.parameters.len()];
         let mut named = false;
@@ -126,7 +260,7 @@ impl Callable {
         no_such_function(self.name, &arguments)
     }
 
-    /// `FROM show_chunks('t') c`: the column is named as the table.
+    /// Names the column of `FROM show_chunks('t') c` after the table: `c`.
     pub(super) fn name_columns(&self, alias: &mut Option<TableAlias>) {
         if let (Shape::SetOfScalars, Some(alias)) = (self.shape, alias)
             && alias.columns.is_empty()
@@ -136,7 +270,7 @@ impl Callable {
     }
 }
 
-/// A flag. A parameter alone does not tell its type, compared it does.
+/// Gives a flag the type boolean. A parameter alone has no type, so it is compared with `true`.
 fn typed_flag(value: Expr) -> Expr {
     match &value {
         Expr::Value(ValueWithSpan { value: Value::Placeholder(_), .. }) => {
@@ -147,13 +281,14 @@ fn typed_flag(value: Expr) -> Expr {
     }
 }
 
-/// 42883 as PostgreSQL says it.
+/// Error 42883 in PostgreSQL's words.
 pub(crate) fn no_such_function(name: &str, types: &str) -> SqlError {
     SqlError::new("42883", format!("function {name}({types}) does not exist"))
         .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
 }
 
-/// The last part of a function's name, in small letters unless quoted, without a schema that functions may be in.
+/// The last part of a function's name, in lower case unless quoted. `None` for a schema in which functions are not
+/// searched.
 pub(super) fn function_name(name: &ObjectName) -> Option<String> {
     let folded = |part: &ObjectNamePart| {
         let name = part.as_ident()?;
@@ -163,13 +298,18 @@ pub(super) fn function_name(name: &ObjectName) -> Option<String> {
         [name] => folded(name),
         [schema, name] => {
             let schema = folded(schema)?;
-            ["pg_catalog", "public", "timescaledb"].contains(&schema.as_str()).then(|| folded(name)).flatten()
+            let name = folded(name)?;
+            let is_there = match schema.as_str() {
+                "_timescaledb_functions" | "_timescaledb_internal" => name.starts_with("policy_"),
+                schema => ["pg_catalog", "public", "timescaledb"].contains(&schema),
+            };
+            is_there.then_some(name)
         }
         _ => None,
     }
 }
 
-/// The query that runs a procedure. `None`: it is no call.
+/// The query that runs a procedure; `None` if the query is not a CALL.
 pub(super) fn procedure_call(query: &ast::Query) -> Option<Result<ast::Query, SqlError>> {
     let SetExpr::Select(select) = query.body.as_ref() else { return None };
     let ([SelectItem::UnnamedExpr(Expr::Function(function))], []) =
@@ -193,7 +333,7 @@ fn checked_call(query: &ast::Query, function: &Function) -> Result<ast::Query, S
             return Err(SqlError::new("42809", format!("{name}({types}) is not a procedure"))
                 .with_hint("To call a function, use SELECT."));
         }
-        None if ["distributed_exec", "run_job", "refresh_continuous_aggregate"].contains(&name.as_str()) => {
+        None if ["distributed_exec", "refresh_continuous_aggregate"].contains(&name.as_str()) => {
             return Err(SqlError::unsupported(format!("procedure {name} is not supported")));
         }
         None => {
@@ -238,6 +378,8 @@ mod tests {
         check("show_chunks('t')", "'t', NULL, NULL, NULL, NULL");
         check("show_chunks('t', newer_than => 5)", "'t', NULL, 5, NULL, NULL");
         check("show_chunks(older_than := 5, relation := 't')", "'t', 5, NULL, NULL, NULL");
+        check("drop_chunks('t', INTERVAL '1 day', verbose => true)", "'t', INTERVAL '1 day', NULL, true, NULL, NULL");
+        check("add_retention_policy('t', drop_after => b)", "'t', b, NULL, NULL, NULL, NULL, NULL");
         check("compress_chunk(c)", "c");
         check("compress_chunk(c, if_not_compressed => true)", "c, true");
         check("compress_chunk($1, $2)", "$1, $2 = true");
@@ -264,6 +406,11 @@ mod tests {
             panic!()
         };
         assert_eq!(query.to_string(), format!("SELECT \"{}\"('c', true)", hidden_name("recompress_chunk")));
+        let Statement::Call(query) = parse("CALL _timescaledb_functions.policy_retention(1, '{}')").unwrap().remove(0)
+        else {
+            panic!()
+        };
+        assert_eq!(query.to_string(), format!("SELECT \"{}\"(1, '{{}}')", hidden_name("policy_retention")));
         let refused = |sql: &str| match parse(sql) {
             Err(error) => (error.sqlstate, error.message),
             Ok(mut statements) => match statements.remove(0) {

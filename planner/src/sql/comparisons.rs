@@ -1,5 +1,6 @@
-//! Comparisons that PostgreSQL has no operator for. DataFusion makes texts of whatever meets a text; PostgreSQL knows no
-//! `text = integer`, and reads only literals without a type as what they stand beside. Asked before types are coerced.
+//! Refuses comparisons that PostgreSQL has no operator for. DataFusion converts anything that is compared with a text
+//! to a text. PostgreSQL has no `text = integer`; only literals without a type adapt to the other side. The check runs
+//! before types are coerced.
 
 use arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
@@ -55,7 +56,7 @@ fn check(expr: &Expr, schema: &DFSchema) -> Result<()> {
 
 fn symbol(op: Operator) -> Option<&'static str> {
     Some(match op {
-        // IS DISTINCT FROM is the equality's.
+        // IS DISTINCT FROM uses the operator `=`.
         Operator::Eq | Operator::IsDistinctFrom | Operator::IsNotDistinctFrom => "=",
         Operator::NotEq => "<>",
         Operator::Lt => "<",
@@ -76,8 +77,8 @@ fn check_pair(left: &Expr, symbol: &str, right: &Expr, schema: &DFSchema) -> Res
     }
 }
 
-/// Whether an expression's type is PostgreSQL's already: literals among the results of these get theirs when types are
-/// coerced.
+/// Whether an expression has its final type already. The results of CASE, COALESCE and the like may be literals, whose
+/// types are found later, when types are coerced.
 fn is_settled(expr: &Expr) -> bool {
     match expr {
         Expr::Case(_) => false,
@@ -86,12 +87,14 @@ fn is_settled(expr: &Expr) -> bool {
     }
 }
 
-/// `None`: a literal or parameter that takes its type from the other side, or a type of DataFusion's own.
+/// The expression's type. `None` for a literal or parameter that takes its type from the other side, and for types that
+/// only DataFusion has.
 pub(crate) fn known_type(expr: &Expr, schema: &DFSchema) -> Option<SqlType> {
     if let Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) = expr {
         return None;
     }
-    // DataFusion writes out the names of all that stand within for it, which takes long in long conditions.
+    // Answered without `to_field`: that writes out the names of all nested expressions, which takes long for long
+    // conditions.
     if is_condition(expr) {
         return Some(SqlType::Bool);
     }
@@ -120,7 +123,7 @@ fn is_text(sql_type: &SqlType) -> bool {
     matches!(sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
 }
 
-/// 42883. `None`: a literal without a type.
+/// Error 42883. An operand of type `None` is a literal without a type.
 pub(super) fn no_operator(left: Option<&SqlType>, symbol: &str, right: Option<&SqlType>) -> DataFusionError {
     let name = |sql_type: Option<&SqlType>| sql_type.map_or_else(|| "unknown".to_owned(), base_name);
     let message = format!("operator does not exist: {} {symbol} {}", name(left), name(right));
@@ -131,7 +134,7 @@ pub(super) fn no_operator(left: Option<&SqlType>, symbol: &str, right: Option<&S
     )
 }
 
-/// The type's name without its limits.
+/// The type's name without length, precision or scale.
 pub(crate) fn base_name(sql_type: &SqlType) -> String {
     match sql_type {
         SqlType::Numeric(_) => "numeric".to_owned(),

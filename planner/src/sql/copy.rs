@@ -1,14 +1,18 @@
-//! COPY as text: the table or query, the direction, and options in the new and in the old form.
+//! Reads COPY: the table or query, the direction, and the options in their new and old syntax.
 
+use std::sync::Arc;
+
+use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::Token;
-use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions};
+use meridian_pgtypes::Encoding;
+use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
 
 use super::parse::{parse_query, parse_query_text};
 use super::statement::{CopyFrom, CopyTo, Name, Statement};
-use super::tokens::Cursor;
+use super::tokens::{Cursor, slice};
 use crate::error::SqlError;
 
-/// After the word COPY.
+/// Reads a statement after the word COPY.
 pub(super) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat(&Token::LParen) {
         let query = parse_query(cursor.text, cursor.up_to_close()?)?;
@@ -26,10 +30,11 @@ pub(super) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     expect_client(cursor, if is_from { "STDIN" } else { "STDOUT" })?;
     let options = parse_options(cursor)?;
     if is_from {
-        if cursor.is_word("where") {
-            return Err(SqlError::unsupported("COPY FROM with WHERE is not supported"));
-        }
-        return Ok(Statement::CopyFrom(CopyFrom { table: Name { schema, name }, columns, options }.into()));
+        let condition = parse_condition(cursor)?;
+        return Ok(Statement::CopyFrom(CopyFrom { table: Name { schema, name }, columns, options, condition }.into()));
+    }
+    if cursor.is_word("where") {
+        return Err(SqlError::new("42601", "WHERE clause not allowed with COPY TO"));
     }
     let quote = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
     let list = columns.iter().map(quote).collect::<Vec<_>>().join(", ");
@@ -49,6 +54,21 @@ fn expect_client(cursor: &mut Cursor, stream: &str) -> Result<(), SqlError> {
     Err(cursor.error())
 }
 
+/// Reads the condition after WHERE, which reaches to the end of the statement.
+fn parse_condition(cursor: &mut Cursor) -> Result<Option<Arc<ast::Expr>>, SqlError> {
+    if !cursor.eat_word("where") {
+        return Ok(None);
+    }
+    // Parsed as the condition of a query in parentheses, so that no further clause may follow.
+    let (Some(first), Some(last)) = (cursor.rest().first(), cursor.rest().last()) else { return Err(cursor.error()) };
+    let query = parse_query_text(&format!("SELECT 1 WHERE ({})", slice(cursor.text, first, last)))?;
+    cursor.skip(cursor.rest().len());
+    match query.body.as_ref() {
+        ast::SetExpr::Select(select) => Ok(select.selection.clone().map(Arc::new)),
+        _ => Err(cursor.error()),
+    }
+}
+
 fn parse_columns(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
     let mut columns = Vec::new();
     if cursor.eat(&Token::LParen) {
@@ -63,7 +83,7 @@ fn parse_columns(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
     Ok(columns)
 }
 
-/// Options as said; the format's defaults come in at the end.
+/// Options as written. `finish` adds the defaults of the format.
 #[derive(Default)]
 struct Said {
     format: Option<CopyFormat>,
@@ -75,6 +95,7 @@ struct Said {
     force_quote: CopyColumns,
     force_not_null: CopyColumns,
     force_null: CopyColumns,
+    encoding: Option<Encoding>,
 }
 
 fn parse_options(cursor: &mut Cursor) -> Result<CopyOptions, SqlError> {
@@ -89,7 +110,7 @@ fn parse_options(cursor: &mut Cursor) -> Result<CopyOptions, SqlError> {
             cursor.expect(&Token::Comma)?;
         }
     } else if !cursor.is_end() && !cursor.is_word("where") {
-        while !cursor.is_end() {
+        while !cursor.is_end() && !cursor.is_word("where") {
             parse_old_option(cursor, &mut said)?;
         }
     } else if with {
@@ -119,10 +140,10 @@ fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
         "force_not_null" => said.force_not_null = parse_choice(cursor)?,
         "force_null" => said.force_null = parse_choice(cursor)?,
         "freeze" => {
-            // A hint for visibility maps, which we have none of.
+            // FREEZE is a hint for PostgreSQL's visibility maps, which we do not have.
             let _ = optional_value(cursor);
         }
-        "encoding" => check_encoding(&value(cursor)?)?,
+        "encoding" => said.encoding = Some(encoding(&value(cursor)?)?),
         _ => return Err(SqlError::new("42601", format!("option \"{name}\" not recognized"))),
     }
     Ok(())
@@ -138,7 +159,7 @@ fn parse_header(cursor: &mut Cursor) -> Result<CopyHeader, SqlError> {
     }
 }
 
-/// `WITH CSV HEADER DELIMITER ';'`, as it was before PostgreSQL 9.0 and still is written.
+/// Reads an option in the syntax from before PostgreSQL 9.0, which is still in use: `WITH CSV HEADER DELIMITER ';'`.
 fn parse_old_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
     if cursor.eat_word("binary") {
         said.format = Some(CopyFormat::Binary);
@@ -156,7 +177,7 @@ fn parse_old_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError
     } else if cursor.eat_word("escape") {
         said.escape = Some(old_value(cursor)?);
     } else if cursor.eat_word("encoding") {
-        check_encoding(&old_value(cursor)?)?;
+        said.encoding = Some(encoding(&old_value(cursor)?)?);
     } else if cursor.eat_words(&["force", "quote"]) {
         said.force_quote = parse_old_choice(cursor)?;
     } else if cursor.eat_words(&["force", "not", "null"]) {
@@ -167,13 +188,6 @@ fn parse_old_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError
         return Err(cursor.error());
     }
     Ok(())
-}
-
-fn check_encoding(name: &str) -> Result<(), SqlError> {
-    if matches!(name.to_ascii_lowercase().replace(['-', '_'], "").as_str(), "utf8" | "unicode" | "sqlascii") {
-        return Ok(());
-    }
-    Err(SqlError::unsupported(format!("COPY with encoding \"{name}\" is not supported")))
 }
 
 fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
@@ -271,6 +285,7 @@ impl Said {
         options.force_quote = self.force_quote;
         options.force_not_null = self.force_not_null;
         options.force_null = self.force_null;
+        options.encoding = self.encoding;
         Ok(options)
     }
 }

@@ -1,15 +1,16 @@
-//! A query's text with its constants cut out. Two texts of one shape differ in these only, so what was found out about
-//! the one holds for the other. Finding a shape takes no tokens and no tree: it is asked for every statement.
+//! Separates a query's text into its constants and its shape, the text without them. Queries of one shape differ only
+//! in their constants, so they can share a plan. The shape is found without a tokenizer or parser, since it is computed
+//! for every statement.
 //!
-//! What cannot be told apart by looking at characters has no shape: strings with a prefix or between dollars, numbers
-//! with letters in them, several statements.
+//! Queries that cannot be split by looking at single characters have no shape: strings with a prefix or in dollar
+//! quotes, numbers with letters in them, several statements.
 
 use std::borrow::Cow;
 
-/// Longer texts are planned each time.
+/// Length of the longest text that has a shape. Longer texts are planned each time.
 const BYTES_MAX: usize = 16 << 10;
 const CONSTANTS_MAX: usize = 500;
-/// What stands for constants in a shape. A text that holds these characters elsewhere has no shape.
+/// Characters that mark constants in a shape. A text that contains these characters has no shape.
 const TEXT: u8 = 1;
 const NUMBER: u8 = 2;
 
@@ -20,7 +21,7 @@ pub struct Cut {
     constants: Vec<Constant>,
 }
 
-/// A constant by its bytes in the text; a text's quotes are part of it.
+/// Position of a constant in the text, in bytes. The quotes of a string are included.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Constant {
     pub start: usize,
@@ -29,7 +30,7 @@ pub(crate) struct Constant {
 }
 
 impl Cut {
-    /// `None`: not a query, or one without a shape.
+    /// Splits a text; `None` if it is not a query or has no shape.
     pub(crate) fn of(text: &str) -> Option<Self> {
         if text.len() > BYTES_MAX {
             return None;
@@ -49,25 +50,25 @@ impl Cut {
         &self.shape
     }
 
-    /// In the order of the text.
+    /// The constants in the order of the text.
     pub(crate) fn constants(&self) -> &[Constant] {
         &self.constants
     }
 
-    /// As written.
+    /// The constant as written, with quotes.
     pub(crate) fn written(&self, index: usize) -> &str {
         let Constant { start, end, .. } = self.constants[index];
         &self.text[start..end]
     }
 
-    /// The text that a text constant stands for.
+    /// The value of a text constant, without quotes.
     pub(crate) fn unquoted(&self, index: usize) -> Cow<'_, str> {
         let written = self.written(index);
         let inner = written.strip_prefix('\'').and_then(|rest| rest.strip_suffix('\'')).unwrap_or(written);
         if inner.contains('\'') { Cow::Owned(inner.replace("''", "'")) } else { Cow::Borrowed(inner) }
     }
 
-    /// Number of the constant that begins at this byte.
+    /// Index of the constant that begins at this byte.
     pub(crate) fn constant_at(&self, start: usize) -> Option<usize> {
         self.constants.binary_search_by_key(&start, |constant| constant.start).ok()
     }
@@ -76,16 +77,16 @@ impl Cut {
 struct Scanner<'a> {
     text: &'a str,
     at: usize,
-    /// Of the query: a semicolon behind it is no part of it.
+    /// End of the query, without a semicolon after it.
     end: usize,
     shape: String,
     constants: Vec<Constant>,
-    /// Whether the first word was read, and begins a query.
+    /// Whether the first word was read. Only SELECT and WITH are accepted as first words.
     is_query: bool,
 }
 
 impl Scanner<'_> {
-    /// `None` when the text has no shape.
+    /// Reads the whole text; `None` if it has no shape.
     fn run(&mut self) -> Option<()> {
         loop {
             let is_apart = self.skip_blanks()?;
@@ -105,7 +106,7 @@ impl Scanner<'_> {
         self.text.as_bytes().get(self.at + ahead).copied()
     }
 
-    /// One word, constant, or other character.
+    /// Reads one word, constant or other character.
     fn piece(&mut self, first: u8) -> Option<()> {
         match first {
             b'\'' => self.string(),
@@ -123,7 +124,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Whether there were any. Comments are blanks.
+    /// Skips blanks and comments. Returns whether there were any.
     fn skip_blanks(&mut self) -> Option<bool> {
         let start = self.at;
         loop {
@@ -139,7 +140,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Comments nest.
+    /// Skips a comment, which may contain other comments.
     fn skip_comment(&mut self) -> Option<()> {
         let mut depth = 0;
         loop {
@@ -154,7 +155,7 @@ impl Scanner<'_> {
         }
     }
 
-    /// Only blanks and semicolons may follow.
+    /// Checks that only blanks and semicolons follow.
     fn end(&mut self) -> Option<()> {
         while self.byte(0) == Some(b';') {
             self.at += 1;
@@ -164,7 +165,7 @@ impl Scanner<'_> {
     }
 
     fn string(&mut self) -> Option<()> {
-        // `E'...'` and the like, and strings that continue one another.
+        // Strings with a prefix such as `E'...'`, and adjacent strings, which SQL joins to one.
         let before = self.shape.as_bytes();
         let is_joined = match before {
             [.., last] if is_word(*last) || last.is_ascii_digit() || matches!(last, b'&' | b'"') => true,
@@ -178,7 +179,7 @@ impl Scanner<'_> {
         self.constant(end, TEXT)
     }
 
-    /// Behind the quote that ends what begins here. A quote is doubled within.
+    /// Position after the closing quote. A doubled quote is part of the quoted text.
     fn end_of_quoted(&self, quote: u8) -> Option<usize> {
         let bytes = self.text.as_bytes();
         let mut at = self.at + 1;
@@ -203,7 +204,7 @@ impl Scanner<'_> {
     }
 
     fn number(&mut self) -> Option<()> {
-        // A point that belongs to what is before it, such as a name's.
+        // A dot after a name or a parenthesis is not a decimal point.
         let follows_name = self.shape.bytes().last().is_some_and(|last| is_word(last) || b"\")].".contains(&last));
         if follows_name && self.byte(0) == Some(b'.') {
             return None;
@@ -240,7 +241,7 @@ impl Scanner<'_> {
         Some(())
     }
 
-    /// `$1` stays; a dollar before anything else begins a string.
+    /// Copies a parameter such as `$1`. A dollar sign without digits begins a dollar-quoted string.
     fn parameter(&mut self) -> Option<()> {
         let digits = self.text.as_bytes()[self.at + 1..].iter().take_while(|byte| byte.is_ascii_digit()).count();
         let follows_name = self.shape.bytes().last().is_some_and(is_word);
@@ -254,7 +255,7 @@ impl Scanner<'_> {
     fn word(&mut self) -> Option<()> {
         let rest = &self.text.as_bytes()[self.at..];
         let length = rest.iter().take_while(|byte| is_word(**byte) || byte.is_ascii_digit()).count();
-        // In names, but seldom, and a string may begin with it.
+        // Names may contain a dollar sign, but rarely do, and the dollar sign may also begin a string.
         if rest.get(length) == Some(&b'$') {
             return None;
         }
@@ -276,7 +277,7 @@ impl Scanner<'_> {
     }
 }
 
-/// Letters of names, those beyond ASCII among them.
+/// Whether a byte is a letter of a name. All non-ASCII characters are letters.
 fn is_word(byte: u8) -> bool {
     byte.is_ascii_alphabetic() || byte == b'_' || byte >= 0x80
 }

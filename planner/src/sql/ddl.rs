@@ -1,27 +1,46 @@
-//! CREATE TABLE: from sqlparser's tree to our columns. What is not kept yet is refused by name, never ignored.
+//! CREATE TABLE: converts sqlparser's tree to our columns. Options that are not supported are refused by name, never
+//! ignored.
 
-use datafusion::sql::sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr, TableConstraint};
+use datafusion::sql::sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr};
 use meridian_proto::ColumnId;
+use meridian_proto::constraint::{Generated, GeneratedKind};
+use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 
+use super::constraints;
+use super::sequences::{of_type, serial_type, with_options};
 use super::statement::{CreateTable, Name};
+use super::table_change::NewColumn;
 use super::types::{modifier, sql_type};
 use crate::error::SqlError;
 
 pub(super) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
     refuse_forms(table)?;
-    if let Some(constraint) = table.constraints.first() {
-        return Err(refuse_constraint(constraint_name(constraint)));
-    }
+    let (mut specs, mut sequences, mut generated) = (Vec::new(), Vec::new(), Vec::new());
     let mut columns: Vec<Column> = Vec::with_capacity(table.columns.len());
     for definition in &table.columns {
-        let column = column(definition)?;
+        let new = new_column(definition)?;
+        let id = ColumnId(columns.len() as u16 + 1);
+        specs.extend(new.constraints);
+        sequences.extend(new.sequence.map(|sequence| (id, sequence)));
+        generated.extend(new.generated.map(|kind| Generated { column: id, kind }));
+        let column = new.column;
         if columns.iter().any(|known| known.name == column.name) {
             return Err(SqlError::new("42701", format!("column \"{}\" specified more than once", column.name)));
         }
         columns.push(column);
     }
-    Ok(CreateTable { table: object_name(&table.name)?, columns, if_not_exists: table.if_not_exists })
+    for constraint in &table.constraints {
+        specs.push(constraints::of_table(constraint)?);
+    }
+    Ok(CreateTable {
+        table: object_name(&table.name)?,
+        columns,
+        constraints: specs,
+        sequences,
+        generated,
+        if_not_exists: table.if_not_exists,
+    })
 }
 
 fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
@@ -50,26 +69,28 @@ fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
     }
 }
 
-fn constraint_name(constraint: &TableConstraint) -> &'static str {
-    match constraint {
-        TableConstraint::PrimaryKey(_) => "PRIMARY KEY",
-        TableConstraint::Unique(_) => "UNIQUE",
-        TableConstraint::ForeignKey(_) => "FOREIGN KEY",
-        TableConstraint::Check(_) => "CHECK",
-        _ => "this kind of",
+/// Reads a column with its constraints.
+pub(super) fn new_column(definition: &ast::ColumnDef) -> Result<NewColumn, SqlError> {
+    let mut column = column(definition)?;
+    let mut constraints = Vec::new();
+    for option in &definition.options {
+        constraints.extend(constraints::of_column(&column.name, option)?);
     }
-}
-
-fn refuse_constraint(what: &str) -> SqlError {
-    SqlError::unsupported(format!("{what} constraints are not supported yet"))
-        .with_hint("Leave the constraint out: it would not be enforced. NOT NULL and DEFAULT are kept.")
+    let mut sequence = serial_type(&definition.data_type).map(|sql_type| of_type(&sql_type)).transpose()?;
+    let mut generated = None;
+    if let Some((kind, own)) = generated_kind(definition, &column)? {
+        generated = Some(kind);
+        sequence = own;
+    }
+    column.not_null |= sequence.is_some();
+    Ok(NewColumn { column, constraints, sequence, generated, if_not_exists: false })
 }
 
 fn column(definition: &ast::ColumnDef) -> Result<Column, SqlError> {
     let mut column = Column {
         id: ColumnId(0),
         name: identifier(&definition.name),
-        sql_type: sql_type(&definition.data_type)?,
+        sql_type: serial_type(&definition.data_type).map_or_else(|| sql_type(&definition.data_type), Ok)?,
         not_null: false,
         default: None,
         modifier: modifier(&definition.data_type)?,
@@ -82,19 +103,42 @@ fn column(definition: &ast::ColumnDef) -> Result<Column, SqlError> {
                 check_default(expr)?;
                 column.default = Some(expr.to_string());
             }
-            ColumnOption::PrimaryKey(_) => return Err(refuse_constraint("PRIMARY KEY")),
-            ColumnOption::Unique(_) => return Err(refuse_constraint("UNIQUE")),
-            ColumnOption::ForeignKey(_) => return Err(refuse_constraint("FOREIGN KEY")),
-            ColumnOption::Check(_) => return Err(refuse_constraint("CHECK")),
-            ColumnOption::Generated { .. } | ColumnOption::Identity(_) => {
-                return Err(SqlError::unsupported("generated and identity columns are not supported"));
-            }
+            ColumnOption::PrimaryKey(_) => column.not_null = true,
+            ColumnOption::Unique(_) | ColumnOption::ForeignKey(_) | ColumnOption::Check(_) => {}
+            ColumnOption::Generated { .. } => {}
             ColumnOption::Collation(name)
                 if matches!(name.to_string().as_str(), "\"C\"" | "\"POSIX\"" | "\"default\"") => {}
             other => return Err(SqlError::unsupported(format!("column option {other} is not supported"))),
         }
     }
     Ok(column)
+}
+
+/// GENERATED ... AS IDENTITY with its sequence, or GENERATED ALWAYS AS (...) STORED.
+fn generated_kind(
+    definition: &ast::ColumnDef,
+    column: &Column,
+) -> Result<Option<(GeneratedKind, Option<Sequence>)>, SqlError> {
+    let option = definition.options.iter().find_map(|option| match &option.option {
+        ColumnOption::Generated { generated_as, sequence_options, generation_expr, generation_expr_mode, .. } => {
+            Some((generated_as, sequence_options, generation_expr, generation_expr_mode))
+        }
+        _ => None,
+    });
+    let Some((generated_as, options, expr, mode)) = option else { return Ok(None) };
+    if column.default.is_some() {
+        let message = format!("both default and generation expression specified for column \"{}\"", column.name);
+        return Err(SqlError::new("42601", message));
+    }
+    if let Some(expr) = expr {
+        if *mode != Some(ast::GeneratedExpressionMode::Stored) {
+            return Err(SqlError::unsupported("virtual generated columns are not supported").with_hint("Add STORED."));
+        }
+        return Ok(Some((GeneratedKind::Stored(expr.to_string()), None)));
+    }
+    let sequence = with_options(of_type(&column.sql_type)?, options.as_deref().unwrap_or_default())?;
+    let is_always = *generated_as == ast::GeneratedAs::Always;
+    Ok(Some((GeneratedKind::Identity { is_always }, Some(sequence))))
 }
 
 fn check_default(expr: &Expr) -> Result<(), SqlError> {
@@ -109,7 +153,7 @@ fn check_default(expr: &Expr) -> Result<(), SqlError> {
     }
 }
 
-/// An identifier, folded to small letters unless quoted.
+/// The name of an identifier, in lower case unless quoted.
 pub(crate) fn identifier(name: &ast::Ident) -> String {
     if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() }
 }

@@ -1,17 +1,18 @@
-//! PostgreSQL's dialect for sqlparser, which reads some forms twice over: a way that fails is gone back, and with each
-//! nesting the work doubles, `f(f(f(...)))` first of all. Here the arguments of functions are read once, and what still
-//! doubles is given up after as many steps as no statement needs.
+//! PostgreSQL's dialect for sqlparser. sqlparser tries some forms in several ways and backtracks, so the work doubles
+//! with each level of nesting, above all for `f(f(f(...)))`. Here the arguments of functions are parsed once. For what
+//! still doubles there is a limit of steps that no sensible statement reaches.
 
 use std::any::TypeId;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use datafusion::sql::sqlparser::ast::{CastKind, DataType, Expr, Value};
+use datafusion::sql::sqlparser::ast::{BinaryOperator, CastKind, DataType, Expr, UnaryOperator, Value};
 use datafusion::sql::sqlparser::dialect::{Dialect, PostgreSqlDialect, Precedence};
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
-/// Expressions that are begun for each token of a statement, and for any statement.
+/// Number of expressions that the parser may begin per token of a statement. No sensible statement needs that many; a
+/// parser that exceeds it keeps backtracking. `STEPS_MIN` is the limit of short statements.
 const STEPS_PER_TOKEN: usize = 16;
 const STEPS_MIN: usize = 50_000;
 
@@ -22,14 +23,66 @@ pub(super) struct Postgres {
 }
 
 impl Postgres {
-    /// For a text of so many tokens.
+    /// The dialect for a text of `tokens` tokens, which set its limit of steps.
     pub(super) fn for_tokens(tokens: usize) -> Self {
         let steps = STEPS_MIN.max(tokens.saturating_mul(STEPS_PER_TOKEN));
         Self { like: PostgreSqlDialect {}, steps_left: AtomicUsize::new(steps) }
     }
 }
 
-/// Methods that PostgreSQL's dialect answers.
+impl Postgres {
+    /// Parses an operator before a value. A sign binds more tightly than any operator between two values. The other
+    /// prefixes bind as loosely as `||` (<https://www.postgresql.org/docs/15/sql-syntax-lexical.html#SQL-PRECEDENCE>).
+    fn prefix_operator(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        let (op, precedence) = match parser.peek_token_ref().token {
+            Token::Minus => (UnaryOperator::Minus, Precedence::AtTz),
+            Token::Plus => (UnaryOperator::Plus, Precedence::AtTz),
+            Token::Tilde => (UnaryOperator::BitwiseNot, Precedence::PgOther),
+            Token::AtSign => (UnaryOperator::PGAbs, Precedence::PgOther),
+            Token::PGSquareRoot => (UnaryOperator::PGSquareRoot, Precedence::PgOther),
+            Token::PGCubeRoot => (UnaryOperator::PGCubeRoot, Precedence::PgOther),
+            _ => return None,
+        };
+        parser.advance_token();
+        let operand = parser.parse_subexpr(self.prec_value(precedence));
+        Some(operand.map(|expr| Expr::UnaryOp { op, expr: Box::new(expr) }))
+    }
+
+    /// `BETWEEN SYMMETRIC a AND b` takes the bounds in either order.
+    fn between(&self, parser: &mut Parser, expr: &Expr, between: Between) -> Result<Expr, ParserError> {
+        let low = parser.parse_subexpr(self.prec_value(Precedence::Between))?;
+        parser.expect_keyword(Keyword::AND)?;
+        let high = parser.parse_subexpr(self.prec_value(Precedence::Between))?;
+        let negated = between.is_negated;
+        let in_order = |low: &Expr, high: &Expr| {
+            let [expr, low, high] = [expr, low, high].map(|expr| Box::new(expr.clone()));
+            Expr::Between { expr, negated, low, high }
+        };
+        if !between.is_symmetric {
+            return Ok(in_order(&low, &high));
+        }
+        let (left, right) = (Box::new(in_order(&low, &high)), Box::new(in_order(&high, &low)));
+        let op = if negated { BinaryOperator::And } else { BinaryOperator::Or };
+        Ok(Expr::Nested(Box::new(Expr::BinaryOp { left, op, right })))
+    }
+}
+
+struct Between {
+    is_negated: bool,
+    is_symmetric: bool,
+}
+
+/// Reads BETWEEN with SYMMETRIC or ASYMMETRIC, which sqlparser does not know; `None` if something else comes next.
+fn eat_between(parser: &mut Parser) -> Option<Between> {
+    use Keyword::{ASYMMETRIC, BETWEEN, NOT, SYMMETRIC};
+    [SYMMETRIC, ASYMMETRIC].into_iter().find_map(|order| {
+        let is_negated = !parser.parse_keywords(&[BETWEEN, order]);
+        let is_eaten = !is_negated || parser.parse_keywords(&[NOT, BETWEEN, order]);
+        is_eaten.then_some(Between { is_negated, is_symmetric: order == SYMMETRIC })
+    })
+}
+
+/// Methods that are delegated to sqlparser's dialect for PostgreSQL.
 macro_rules! like {
     ($($method:ident($($arg:ident: $arg_type:ty),*) -> $result:ty;)*) => {
         $(fn $method(&self $(, $arg: $arg_type)*) -> $result {
@@ -49,11 +102,14 @@ impl Dialect for Postgres {
         if taken.is_err() {
             return Some(Err(ParserError::RecursionLimitExceeded));
         }
-        interval_of_digits(parser).map(Ok)
+        interval_of_digits(parser).map(Ok).or_else(|| self.prefix_operator(parser))
     }
 
-    /// What stands behind `IS DISTINCT FROM` ends before AND and OR; sqlparser takes all that follows.
+    /// Parses IS DISTINCT FROM, whose right side ends before AND and OR. sqlparser would include them.
     fn parse_infix(&self, parser: &mut Parser, left: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
+        if let Some(between) = eat_between(parser) {
+            return Some(self.between(parser, left, between));
+        }
         let is_equal = if parser.parse_keywords(&[Keyword::IS, Keyword::DISTINCT, Keyword::FROM]) {
             false
         } else if parser.parse_keywords(&[Keyword::IS, Keyword::NOT, Keyword::DISTINCT, Keyword::FROM]) {
@@ -68,7 +124,7 @@ impl Dialect for Postgres {
         Some(parser.parse_subexpr(self.prec_value(Precedence::Is)).map(compared))
     }
 
-    /// Names before arguments are words.
+    /// The name of a named argument is a word, never an expression.
     fn supports_named_fn_args_with_expr_name(&self) -> bool {
         false
     }
@@ -114,7 +170,7 @@ impl Dialect for Postgres {
     }
 }
 
-/// `INTERVAL(2) '1.239 seconds'`, of which sqlparser forgets the digits.
+/// Reads `INTERVAL(2) '1.239 seconds'`, where sqlparser ignores the number of digits.
 fn interval_of_digits(parser: &mut Parser) -> Option<Expr> {
     let [word, open, digits, close, text] = parser.peek_tokens();
     let (Token::Word(word), Token::LParen, Token::Number(digits, _)) = (word, open, digits) else { return None };
@@ -128,7 +184,6 @@ fn interval_of_digits(parser: &mut Parser) -> Option<Expr> {
         kind: CastKind::Cast,
         expr: Box::new(Expr::value(Value::SingleQuotedString(text))),
         data_type: DataType::Interval { fields: None, precision: Some(digits) },
-        array: false,
         format: None,
     })
 }

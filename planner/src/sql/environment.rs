@@ -1,24 +1,31 @@
-//! What expressions of a statement can ask about their session. Fixed when the statement starts.
+//! Session state that a statement's expressions can read. It is fixed when the statement starts.
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_pgtypes::Format;
 
+use crate::advisory::AdvisoryLocks;
 use crate::outcome::Notices;
+use crate::sequences::Sequences;
 use crate::settings::Settings;
 
 #[derive(Clone, Debug)]
 pub(crate) struct Environment {
-    /// Shared with the session: `set_config` changes them.
+    /// Settings, shared with the session because `set_config` changes them.
     pub settings: Arc<Mutex<Settings>>,
-    /// What the session tells its client beside the answer.
+    /// Notices for the client.
     pub notices: Notices,
-    /// Whether the transaction may change anything.
+    /// Whether the transaction is read-only.
     pub read_only: bool,
+    /// The role that the statement runs as.
     pub user: String,
+    /// The role that the session belongs to.
+    pub session_user: String,
     pub database: String,
     pub pid: i32,
-    /// How texts are read and written; `now_us` is the start of the transaction.
+    pub locks: Arc<AdvisoryLocks>,
+    pub sequences: Arc<Sequences>,
+    /// Formats for reading and writing texts. Its `now_us` is the start of the transaction.
     pub format: Arc<Format>,
     pub transaction_us: i64,
     pub statement_us: i64,
@@ -29,12 +36,12 @@ impl Environment {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The zone's name as `timezone()` reads it; `None` for UTC.
+    /// The time zone's name in the form that `timezone()` reads; `None` for UTC.
     pub(crate) fn zone(&self) -> Option<String> {
         let zone = &self.format.time_zone;
         match zone.fixed_offset_s() {
             Some(0) => None,
-            // POSIX counts west of Greenwich.
+            // POSIX offsets are positive west of Greenwich.
             Some(east) => {
                 let (sign, size) = (if east > 0 { '-' } else { '+' }, east.unsigned_abs());
                 Some(format!("{sign}{:02}:{:02}:{:02}", size / 3600, size / 60 % 60, size % 60))
@@ -58,8 +65,11 @@ pub(crate) mod tests {
             notices: Notices::default(),
             read_only: false,
             user: "meridian".to_owned(),
+            session_user: "meridian".to_owned(),
             database: "meridian".to_owned(),
             pid: 7,
+            locks: Arc::new(AdvisoryLocks::new(|| 1)),
+            sequences: Arc::default(),
             transaction_us: now_us,
             statement_us: now_us + 1,
         })

@@ -1,5 +1,5 @@
-//! DataFusion's and Arrow's errors in PostgreSQL's words: SQLSTATE and message by variant, and by message where the
-//! variant does not tell. The one place that knows how those libraries phrase things.
+//! Translates errors of DataFusion and Arrow to PostgreSQL's SQLSTATEs and messages: by variant, or by the message's
+//! text where the variant is too general. No other module depends on the wording of those libraries.
 
 use std::error::Error;
 use std::io::ErrorKind;
@@ -10,9 +10,10 @@ use meridian_hyperfunctions::failures::{self, Failure, between, first_line, pg_t
 use meridian_pgtypes::ValueError;
 use meridian_proto::Refusal;
 
+use super::missing::unknown_function;
 use crate::error::SqlError;
 
-/// One of our errors on its way through DataFusion.
+/// Wraps one of our errors, so that it can pass through DataFusion.
 pub(crate) fn external(error: impl Into<SqlError>) -> DataFusionError {
     DataFusionError::External(Box::new(error.into()))
 }
@@ -92,7 +93,8 @@ fn translate_arrow(error: &ArrowError) -> SqlError {
     }
 }
 
-/// Files are only those that operators spill to. Arrow hands on an error of a file as the text of one of its own.
+/// Translates an I/O error. Operators use files only to spill. Arrow returns an I/O error as the text of an error of
+/// its own.
 fn io_error(kind: ErrorKind, message: String) -> SqlError {
     if message.contains("used disk space during the spilling") {
         return SqlError::new("53400", "temporary files of all statements exceed \"sql.temporary_files\"")
@@ -111,7 +113,7 @@ impl From<Failure> for SqlError {
     }
 }
 
-/// Splits at commas that are not inside parentheses, and names the types.
+/// Names the types of a list in PostgreSQL's words. Splits only at commas outside parentheses.
 fn pg_types(list: &str) -> String {
     let (mut depth, mut start, mut names) = (0, 0, Vec::new());
     for (index, byte) in list.bytes().enumerate() {
@@ -161,8 +163,12 @@ const NO_MATCH_HINT: &str =
     "No function matches the given name and argument types. You might need to add explicit type casts.";
 
 fn plan_error(message: &str) -> SqlError {
+    // DataFusion compiles regular expressions while it simplifies a plan.
+    if let Some(failure) = failures::of_pattern(message) {
+        return failure.into();
+    }
     if let Some(name) = between(message, "Invalid function '", "'") {
-        return SqlError::new("42883", format!("function {name} does not exist")).with_hint(NO_MATCH_HINT);
+        return unknown_function(name);
     }
     if let Some(call) =
         between(message, "argument types '", "'.").or_else(|| between(message, "No function matches '", "'."))
@@ -191,8 +197,8 @@ fn plan_error(message: &str) -> SqlError {
 const NO_OPERATOR_HINT: &str =
     "No operator matches the given name and argument types. You might need to add explicit type casts.";
 
-/// `Cannot coerce arithmetic expression Utf8 + Int64 to valid types`, `Cannot infer common argument type for comparison
-/// operation Date32 = Boolean`.
+/// Translates errors such as `Cannot coerce arithmetic expression Utf8 + Int64 to valid types` and `Cannot infer common
+/// argument type for comparison operation Date32 = Boolean`.
 fn operator_error(message: &str) -> Option<SqlError> {
     let expression = between(message, "Cannot coerce arithmetic expression ", " to valid types")
         .or_else(|| {
@@ -204,7 +210,7 @@ fn operator_error(message: &str) -> Option<SqlError> {
         .or_else(|| message.split_once("bitwise operation ").map(|(_, rest)| first_line(rest)))
         .or_else(|| message.split_once("string concat operation ").map(|(_, rest)| first_line(rest)))?;
     let words: Vec<&str> = expression.split(' ').collect();
-    // Types may hold blanks; the operator does not, and stands between them.
+    // Type names may contain blanks, so the operator is searched between them.
     let operator = words.iter().position(|word| {
         word.chars().all(|c| "+-*/%<>=!~|&^#@".contains(c)) || matches!(*word, "AND" | "OR" | "LIKE" | "ILIKE" | "IS")
     })?;
@@ -239,7 +245,7 @@ fn grouping_error(message: &str) -> Option<SqlError> {
     None
 }
 
-/// What DataFusion says of correlated subqueries that it cannot make a join of.
+/// Beginnings of DataFusion's messages about correlated subqueries that it cannot turn into joins.
 const SUBQUERY_LIMITS: [&str; 6] = [
     "Correlated scalar subquery",
     "scalar correlated subquery",
@@ -333,8 +339,8 @@ fn other_plan_error(message: &str) -> SqlError {
         let text = format!("operator does not exist: {} ~~ {}", pg_type(left), pg_type(right));
         return SqlError::new("42883", text).with_hint(NO_OPERATOR_HINT);
     }
-    if message.contains("Unary operator '-' only supports") {
-        return SqlError::new("42883", "operator does not exist: - unknown").with_hint(NO_OPERATOR_HINT);
+    if let Some(sign) = between(message, "Unary operator '", "' only supports") {
+        return SqlError::new("42883", format!("operator does not exist: {sign} unknown")).with_hint(NO_OPERATOR_HINT);
     }
     if message.contains("Invalid escape character in LIKE") {
         return SqlError::new("22025", "invalid escape string")
@@ -355,7 +361,7 @@ fn other_plan_error(message: &str) -> SqlError {
     SqlError::new("42601", text)
 }
 
-/// `Cannot cast type Int32 to Timestamp...`, `Unsupported CAST from Boolean to Date32`
+/// Translates errors such as `Cannot cast type Int32 to Timestamp...` and `Unsupported CAST from Boolean to Date32`.
 fn cast_refusal(message: &str) -> Option<SqlError> {
     let rest = message.split_once("CAST from ").or_else(|| message.split_once("cast from ")).map(|(_, rest)| rest)?;
     let (from, to) = first_line(rest).split_once(" to ")?;
@@ -392,11 +398,11 @@ fn not_implemented(message: &str) -> SqlError {
     if let Some(operator) = between(message, "Unsupported binary operator: ", "\n")
         .or_else(|| message.strip_prefix("Unsupported binary operator: "))
     {
-        // A name of the parser's: `Custom("x")`, `PGOverlap`.
+        // The operator is printed as a variant of the parser: `Custom("x")`, `PGOverlap`.
         let symbol = between(operator, "\"", "\"").map(|symbol| format!(" {symbol}")).unwrap_or_default();
         return SqlError::unsupported(format!("operator{symbol} is not supported"));
     }
-    // Trees of the parser and of plans are not for users.
+    // Debug output of syntax trees and plans is hidden from users.
     let debugs = ["Unsupported ast node", "Unsupported Query Fields", " { ", "Some(", "Value("];
     if debugs.iter().any(|debug| text.contains(debug)) {
         return SqlError::unsupported("this form of statement is not supported");

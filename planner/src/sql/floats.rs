@@ -1,7 +1,10 @@
-//! Where floating-point numbers meet numerics, PostgreSQL calculates with double precision
-//! (<https://www.postgresql.org/docs/15/typeconv-oper.html>: the preferred type of its category), DataFusion with decimals.
-//! This rule decides before types are coerced, so that `load > 90.0` is a comparison of doubles. So it does for sums of
-//! integers.
+//! Types of expressions that mix floating-point numbers and numerics. PostgreSQL calculates with double precision
+//! there, the preferred type of the category (<https://www.postgresql.org/docs/15/typeconv-oper.html>). DataFusion
+//! would calculate with decimals. This rule runs before types are coerced, so that `load > 90.0` compares doubles. It
+//! also sets the types of sums of integers.
+//!
+//! Values that share a column or result are converted to a common type instead. A real beside a numeric in CASE,
+//! COALESCE, IN or UNION makes reals (<https://www.postgresql.org/docs/15/typeconv-union-case.html>).
 
 use std::sync::Arc;
 
@@ -15,10 +18,11 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Union, lit};
 use datafusion::optimizer::AnalyzerRule;
 use meridian_hyperfunctions::arithmetic::decimal_to_double;
+use meridian_hyperfunctions::numerics::UNLIMITED;
 
-use super::zeros;
+use super::{reals, zeros};
 
-/// Functions whose arguments take one common type.
+/// Functions that convert their arguments to one common type.
 pub(super) const COMMON_TYPE_FUNCTIONS: [&str; 4] = ["coalesce", "greatest", "least", "nullif"];
 
 #[derive(Debug)]
@@ -37,7 +41,7 @@ impl AnalyzerRule for Floats {
 fn rewrite_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let zeros = match plan {
         LogicalPlan::Union(union) => Transformed::no(rewrite_union(union)?),
-        plan => zeros::of_plan(plan)?,
+        plan => zeros::of_plan(reals::of_plan(plan)?)?,
     };
     let plan = zeros.data;
     let mut schema = merge_schema(&plan.inputs());
@@ -58,7 +62,7 @@ fn rewrite_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
 fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     match expr {
         Expr::BinaryExpr(BinaryExpr { mut left, op, mut right }) => {
-            // Of the integers, too, a real takes none along: `real + int` is double precision.
+            // A real and an integer make double precision, too.
             let types = (left.get_type(schema), right.get_type(schema));
             let widens = matches!(&types, (Ok(DataType::Float32), Ok(other)) | (Ok(other), Ok(DataType::Float32))
                 if other.is_integer());
@@ -67,25 +71,32 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
                 *right = to_double(take(&mut right));
                 true
             } else {
-                unify([left.as_mut(), right.as_mut()], schema)
+                unify([left.as_mut(), right.as_mut()], schema, Meeting::Operator)
             };
             Ok(marked(Expr::BinaryExpr(BinaryExpr { left, op, right }), changed))
         }
         Expr::Between(mut between) => {
-            let changed = unify([between.expr.as_mut(), between.low.as_mut(), between.high.as_mut()], schema);
+            let changed =
+                unify([between.expr.as_mut(), between.low.as_mut(), between.high.as_mut()], schema, Meeting::Operator);
             Ok(marked(Expr::Between(between), changed))
         }
         Expr::InList(InList { mut expr, mut list, negated }) => {
-            let changed = unify(std::iter::once(expr.as_mut()).chain(&mut list), schema);
+            // PostgreSQL turns two or more constants into an array, whose element type is found as for a column. A
+            // single constant is compared by an operator.
+            let constants = list.iter().filter(|item| item.column_refs().is_empty()).count();
+            let meeting = if constants > 1 { Meeting::Values } else { Meeting::Operator };
+            let changed = unify(std::iter::once(expr.as_mut()).chain(&mut list), schema, meeting);
             Ok(marked(Expr::InList(InList { expr, list, negated }), changed))
         }
         Expr::Case(Case { expr, mut when_then_expr, mut else_expr }) => {
             let results = when_then_expr.iter_mut().map(|(_, then)| then.as_mut());
-            let changed = unify(results.chain(else_expr.as_mut().map(AsMut::as_mut)), schema);
+            let changed = unify(results.chain(else_expr.as_mut().map(AsMut::as_mut)), schema, Meeting::Values);
             Ok(marked(Expr::Case(Case { expr, when_then_expr, else_expr }), changed))
         }
         Expr::ScalarFunction(mut function) if COMMON_TYPE_FUNCTIONS.contains(&function.func.name()) => {
-            let changed = unify(&mut function.args, schema);
+            // NULLIF compares its arguments by an operator.
+            let meeting = if function.func.name() == "nullif" { Meeting::Operator } else { Meeting::Values };
+            let changed = unify(&mut function.args, schema, meeting);
             Ok(marked(Expr::ScalarFunction(function), changed))
         }
         Expr::AggregateFunction(mut function) if function.func.name() == "sum" => {
@@ -100,8 +111,8 @@ fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     }
 }
 
-/// The sum of int8 is a numeric, that of the smaller integers an int8. Decided here, since types are coerced more than
-/// once, and an int4 that became an int8 would become a numeric the next time.
+/// Makes the sum of an int8 a numeric; the sum of smaller integers is an int8. DataFusion's coercion cannot decide
+/// this: it runs more than once, and an int4 that became an int8 would become a numeric the next time.
 fn sum_as_numeric(arguments: &mut [Expr], schema: &DFSchema) -> bool {
     let [argument] = arguments else { return false };
     if !matches!(argument.get_type(schema), Ok(DataType::Int64)) {
@@ -115,29 +126,76 @@ fn marked(expr: Expr, changed: bool) -> Transformed<Expr> {
     if changed { Transformed::yes(expr) } else { Transformed::no(expr) }
 }
 
-/// Makes all of them doubles when floats and numerics are among them.
-fn unify<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema: &DFSchema) -> bool {
+/// How numbers of different types are combined.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Meeting {
+    /// The numbers are operands of an operator.
+    Operator,
+    /// The numbers are values of one column, array or result.
+    Values,
+}
+
+impl Meeting {
+    /// The floating-point type to which numbers of these types are converted; `None` leaves the choice to DataFusion.
+    fn common(self, types: &[DataType]) -> Option<DataType> {
+        let has = |wanted: &DataType| types.contains(wanted);
+        if !types.iter().any(DataType::is_floating)
+            || !types.iter().all(|t| t.is_numeric() || t.is_null() || *t == UNLIMITED)
+        {
+            return None;
+        }
+        match self {
+            Self::Values if has(&DataType::Float64) => Some(DataType::Float64),
+            Self::Values => Some(DataType::Float32),
+            Self::Operator => types.iter().any(is_decimal).then_some(DataType::Float64),
+        }
+    }
+}
+
+/// Converts all arguments of a function to one floating-point type if they mix floats and other numbers.
+pub(super) fn unify_arguments(arguments: &mut [Expr], schema: &DFSchema) -> bool {
+    unify(arguments, schema, Meeting::Values)
+}
+
+/// Converts all operands to one floating-point type if they mix floats and other numbers.
+fn unify<'a>(operands: impl IntoIterator<Item = &'a mut Expr>, schema: &DFSchema, meeting: Meeting) -> bool {
     let mut operands: Vec<_> = operands.into_iter().collect();
     let types: Vec<_> = operands.iter().filter_map(|operand| operand.get_type(schema).ok()).collect();
-    let mixes = types.iter().any(DataType::is_floating) && types.iter().any(is_decimal);
-    // An operand without a type is a parameter; its type comes from the others.
-    if !mixes || types.len() < operands.len() {
+    // An operand without a type is a parameter. Its type is derived from the other operands.
+    if types.len() < operands.len() {
         return false;
     }
-    for operand in &mut operands {
-        **operand = to_double(take(operand));
+    let Some(wanted) = meeting.common(&types) else { return false };
+    let mut changed = false;
+    for (operand, _) in operands.iter_mut().zip(&types).filter(|(_, given)| **given != wanted && !given.is_null()) {
+        **operand = to_float(take(operand), &wanted);
+        changed = true;
     }
-    true
+    changed
 }
 
 fn take(expr: &mut Expr) -> Expr {
     std::mem::replace(expr, lit(0))
 }
 
+fn to_float(expr: Expr, wanted: &DataType) -> Expr {
+    match &expr {
+        _ if *wanted == DataType::Float64 => to_double(expr),
+        // Parsed from its digits, so that the value is rounded only once.
+        Expr::Literal(ScalarValue::Decimal128(Some(value), _, scale), _) => {
+            match format!("{value}e{}", -i16::from(*scale)).parse::<f32>() {
+                Ok(real) if real.is_finite() => lit(real),
+                _ => Expr::Cast(Cast::new(Box::new(expr), DataType::Float32)),
+            }
+        }
+        _ => Expr::Cast(Cast::new(Box::new(expr), DataType::Float32)),
+    }
+}
+
 fn to_double(expr: Expr) -> Expr {
     match &expr {
         Expr::Literal(ScalarValue::Float64(_), _) => expr,
-        // By its digits: the nearest double, as if it had been written as one.
+        // Converted by its digits to the nearest double, as if it had been written as a double.
         Expr::Literal(ScalarValue::Decimal128(Some(value), _, scale), _) => lit(decimal_to_double(*value, *scale)),
         _ => cast(expr),
     }
@@ -148,33 +206,33 @@ fn cast(expr: Expr) -> Expr {
 }
 
 fn is_decimal(data_type: &DataType) -> bool {
-    matches!(data_type, DataType::Decimal128(..) | DataType::Decimal256(..))
+    matches!(data_type, DataType::Decimal128(..) | DataType::Decimal256(..) | &UNLIMITED)
 }
 
-/// Columns of a union that are floats here and numerics there are doubles everywhere.
+/// Makes a column of a UNION a float in all inputs if it is a float in one and another number elsewhere.
 fn rewrite_union(union: Union) -> Result<LogicalPlan> {
-    let column = |input: &Arc<LogicalPlan>, index: usize| input.schema().field(index).data_type().clone();
-    let mixed: Vec<usize> = (0..union.schema.fields().len())
-        .filter(|index| {
-            let types: Vec<_> = union.inputs.iter().map(|input| column(input, *index)).collect();
-            types.iter().any(DataType::is_floating) && types.iter().any(is_decimal)
-        })
-        .collect();
-    if mixed.is_empty() {
+    let common = |index: usize| {
+        let column = |input: &Arc<LogicalPlan>| input.schema().field(index).data_type().clone();
+        let types: Vec<_> = union.inputs.iter().map(column).collect();
+        Meeting::Values.common(&types).filter(|wanted| types.iter().any(|given| given != wanted && !given.is_null()))
+    };
+    let wanted: Vec<Option<DataType>> = (0..union.schema.fields().len()).map(common).collect();
+    if wanted.iter().all(Option::is_none) {
         return Ok(LogicalPlan::Union(union));
     }
-    let inputs = union.inputs.into_iter().map(|input| doubled(input, &mixed)).collect::<Result<Vec<_>>>()?;
+    let inputs = union.inputs.into_iter().map(|input| floated(input, &wanted)).collect::<Result<Vec<_>>>()?;
     Ok(LogicalPlan::Union(Union::try_new_with_loose_types(inputs)?))
 }
 
-fn doubled(input: Arc<LogicalPlan>, columns: &[usize]) -> Result<Arc<LogicalPlan>> {
+fn floated(input: Arc<LogicalPlan>, wanted: &[Option<DataType>]) -> Result<Arc<LogicalPlan>> {
     let schema = Arc::clone(input.schema());
-    let exprs = schema.iter().enumerate().map(|(index, (qualifier, field))| {
+    let exprs = schema.iter().zip(wanted).map(|((qualifier, field), wanted)| {
         let column = Expr::Column((qualifier, field).into());
-        if columns.contains(&index) && *field.data_type() != DataType::Float64 {
-            cast(column).alias_qualified(qualifier.cloned(), field.name())
-        } else {
-            column
+        match wanted {
+            Some(wanted) if field.data_type() != wanted => {
+                to_float(column, wanted).alias_qualified(qualifier.cloned(), field.name())
+            }
+            _ => column,
         }
     });
     Ok(Arc::new(LogicalPlanBuilder::from(input).project(exprs.collect::<Vec<_>>())?.build()?))

@@ -1,21 +1,21 @@
-//! AND and OR look at what stands on their right only where the left leaves it open: `b <> 0 AND a / b > 1` never divides
-//! by zero. DataFusion evaluates both sides over whole batches, and fails. Here, after everything else was optimized, what
-//! may fail is put into a CASE, which is evaluated for the rows alone that need it:
+//! AND and OR evaluate their right side only where the left side does not decide: `b <> 0 AND a / b > 1` never divides
+//! by zero. DataFusion evaluates both sides for whole batches, and fails. So after all other optimizations, expressions
+//! that may fail are put into a CASE, which is evaluated only for the rows that need it:
 //!
 //! ```text
 //! left AND right  ->  left AND CASE WHEN left IS NOT FALSE THEN right ELSE false END
 //! left OR right   ->  left OR CASE WHEN left IS NOT TRUE THEN right ELSE true END
 //! ```
 //!
-//! Where the left is the longer one, or another thing each time (`random() < 0.5`), it is written once:
+//! If the left side is the longer one, or volatile (`random() < 0.5`), it is written only once:
 //!
 //! ```text
 //! left AND right  ->  CASE left WHEN false THEN false WHEN true THEN right ELSE right AND NULL END
 //! left OR right   ->  CASE left WHEN true THEN true WHEN false THEN right ELSE right OR NULL END
 //! ```
 //!
-//! Conditions of one filter come from several places of a query. Those that cannot fail come first, where their bounds
-//! are seen, too.
+//! Conditions of one filter come from several places of a query. Those that cannot fail are moved to the front. There
+//! they stay outside of any CASE, so that bounds on columns are recognized.
 
 use arrow::datatypes::DataType;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
@@ -27,14 +27,14 @@ use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalP
 
 use super::functions::spread::{is_spread, spread};
 
-/// The plan with its conditions guarded, and with long constants kept from many rows.
+/// Guards the conditions of a plan, and marks long constants that would be copied for many rows.
 pub(super) fn guard_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
     plan.transform_down_with_subqueries(|plan| guard_node(plan).map(Transformed::yes)).data()
 }
 
 fn guard_node(plan: LogicalPlan) -> Result<LogicalPlan> {
     match plan {
-        // What a scan is told of filters prunes only.
+        // Filters of a scan are used only for pruning.
         LogicalPlan::TableScan(_) => Ok(plan),
         LogicalPlan::Filter(filter) => guard_filter(filter).map(LogicalPlan::Filter),
         plan => {
@@ -64,7 +64,7 @@ fn guard_filter(mut filter: Filter) -> Result<Filter> {
     let risky = Some(guarded(risky)?).filter(|risky| !risky.is_empty());
     let risky = risky.map(|risky| chain(risky, Operator::And, &schema));
     filter.predicate = match (safe, risky) {
-        // In a case bounds would not be seen.
+        // Safe conditions stay outside of the CASE, where bounds on columns are recognized.
         (Some(safe), Some(risky)) => twice_guarded(safe, risky, Operator::And),
         (Some(condition), None) | (None, Some(condition)) => condition,
         (None, None) => lit(true),
@@ -83,7 +83,7 @@ fn guard(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
             function.params.args = function.params.args.into_iter().map(spread).collect();
             Ok(Transformed::yes(Expr::AggregateFunction(function)))
         }
-        // What is spread holds a constant, which is not to be spread once more.
+        // Marked already. The constant within must not be marked again.
         Expr::ScalarFunction(function) if is_spread(&function) => {
             Ok(Transformed::new(Expr::ScalarFunction(function), false, TreeNodeRecursion::Jump))
         }
@@ -107,7 +107,7 @@ fn guard(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
     })
 }
 
-/// What stands between the ANDs, or the ORs, from left to right.
+/// The operands of a chain of ANDs, or of ORs, from left to right.
 fn operands(expr: Expr, op: Operator) -> Vec<Expr> {
     let (mut found, mut rest) = (Vec::new(), vec![expr]);
     while let Some(expr) = rest.pop() {
@@ -119,7 +119,8 @@ fn operands(expr: Expr, op: Operator) -> Vec<Expr> {
     found
 }
 
-/// The operands in one condition again, from the last on; each that may fail guarded by those before it.
+/// Joins operands to one condition again, beginning with the last. Each operand that may fail is guarded by those
+/// before it.
 fn chain(operands: Vec<Expr>, op: Operator, schema: &DFSchema) -> Expr {
     let mut guarded: Option<Expr> = None;
     let mut run: Vec<Expr> = Vec::new();
@@ -127,7 +128,7 @@ fn chain(operands: Vec<Expr>, op: Operator, schema: &DFSchema) -> Expr {
         let is_risky = may_fail(&operand, schema);
         run.push(operand);
         if is_risky {
-            // What follows a condition that may fail is not asked, either, unless it has to be.
+            // The operands after one that may fail are guarded by it, too.
             let rest = guarded.take();
             guarded = Some(guarded_by(joined(std::mem::take(&mut run), op), rest, op));
         }
@@ -139,7 +140,7 @@ fn chain(operands: Vec<Expr>, op: Operator, schema: &DFSchema) -> Expr {
     }
 }
 
-/// Operands in reverse as one condition.
+/// Joins operands, which are in reverse order, to one condition.
 fn joined(reversed: Vec<Expr>, op: Operator) -> Expr {
     let joined = reversed.into_iter().rev().reduce(|left, right| binary(left, op, right));
     joined.unwrap_or_else(|| lit(op == Operator::And))
@@ -154,7 +155,7 @@ fn guarded_by(left: Expr, right: Option<Expr>, op: Operator) -> Expr {
     }
 }
 
-/// Asks the left for every row, and once more for which rows the right is to be asked.
+/// Writes the left side twice: as an operand, and in the CASE that decides whether to evaluate the right side.
 fn twice_guarded(left: Expr, right: Expr, op: Operator) -> Expr {
     let is_and = op == Operator::And;
     let is_open =
@@ -163,7 +164,7 @@ fn twice_guarded(left: Expr, right: Expr, op: Operator) -> Expr {
     binary(left, op, Expr::Case(case))
 }
 
-/// Asks the left once; what stands on the right is written twice.
+/// Evaluates the left side only once. The right side is written twice.
 fn once_guarded(left: Expr, right: Expr, op: Operator) -> Expr {
     let closes = op == Operator::Or;
     let unknown = binary(right.clone(), op, lit(ScalarValue::Boolean(None)));
@@ -172,12 +173,13 @@ fn once_guarded(left: Expr, right: Expr, op: Operator) -> Expr {
     Expr::Case(Case::new(Some(Box::new(left)), results.into(), Some(Box::new(unknown))))
 }
 
-/// Up to here the left may be written twice: it is looked at less often.
+/// Number of nodes up to which a left side is written twice, whatever the size of the right side. That form looks at
+/// the value of the left side less often.
 const SHORT_SIZE: usize = 64;
 
 fn size(expr: &Expr) -> usize {
     let mut count = 0;
-    // It never fails.
+    // The closure never fails.
     let _ = expr.apply(|_| {
         count += 1;
         Ok(TreeNodeRecursion::Continue)
@@ -189,13 +191,21 @@ fn binary(left: Expr, op: Operator, right: Expr) -> Expr {
     Expr::BinaryExpr(BinaryExpr { left: Box::new(left), op, right: Box::new(right) })
 }
 
-/// Whether a value may bring the expression's evaluation to an error.
+/// Whether evaluating an expression may fail for some values.
 fn may_fail(expr: &Expr, schema: &DFSchema) -> bool {
     expr.exists(|expr| Ok(fails_itself(expr, schema))).unwrap_or(true)
 }
 
-/// Functions with a value for every argument. Of others it is not known.
-const TOTAL: [&str; 36] = [
+/// Functions that return a value for all arguments. All others are assumed to fail.
+const TOTAL: [&str; 58] = [
+    "array_contains",
+    "array_overlaps",
+    "array_positions",
+    "array_range",
+    "array_remove",
+    "array_replace",
+    "array_subscript",
+    "as_jsonb",
     "ascii",
     "bit_length",
     "btrim",
@@ -212,6 +222,14 @@ const TOTAL: [&str; 36] = [
     "isfinite",
     "json_get",
     "json_get_text",
+    "jsonb_contains",
+    "jsonb_exists",
+    "jsonb_exists_all",
+    "jsonb_exists_any",
+    "jsonb_extract_path",
+    "jsonb_extract_path_text",
+    "jsonb_order",
+    "jsonb_typeof",
     "least",
     "left",
     "length",
@@ -219,8 +237,13 @@ const TOTAL: [&str; 36] = [
     "ltrim",
     "md5",
     "nullif",
+    "numeric_absolute",
+    "numeric_key",
+    "numeric_negate",
     "numeric_to_double",
+    "numeric_value",
     "octet_length",
+    "overlaps",
     "pad_char",
     "reverse",
     "right",
@@ -229,6 +252,7 @@ const TOTAL: [&str; 36] = [
     "starts_with",
     "strpos",
     "timestamp_to_date",
+    "to_json",
     "to_text",
     "typed",
     "upper",
@@ -261,7 +285,7 @@ fn operator_fails(binary: &BinaryExpr) -> bool {
     }
 }
 
-/// Whether every value of one type is one of the other.
+/// Whether a cast between two types succeeds for all values.
 fn fits_always(from: &DataType, to: &DataType) -> bool {
     use DataType::{Decimal128, Float32, Float64, Int16, Int32, Int64, Null, Timestamp, Utf8};
     match (from, to) {

@@ -1,6 +1,6 @@
-//! Holes of a query: what of it may be another value the next time without changing its plan. Constants and parameters
-//! that stand beside a column in a condition are such, and the times at which its statement and transaction began. They
-//! become placeholders that know their type and nothing else; rules that look at values leave them alone.
+//! Holes of a query: values that may differ in the next statement without changing the plan. These are constants and
+//! parameters that a condition compares with a column, and the start times of the statement and transaction. They
+//! become placeholders that have a type but no value, so that no optimizer rule depends on the value.
 //!
 //! Any other constant is part of the plan: the width of a bucket, a LIMIT, an argument.
 
@@ -18,6 +18,7 @@ use datafusion::sql::sqlparser::ast::{
     self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
+use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
 
@@ -32,40 +33,41 @@ use super::tokens::offset_of;
 use super::types::{modifier, sql_type};
 use crate::error::SqlError;
 
-/// A hole of a plan: where its value comes from.
+/// A hole of a plan, described by the source of its value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Hole {
-    /// A constant of the text, by its number.
+    /// A constant of the text, by its index in [`Cut`].
     Constant(usize, Reading),
     /// A parameter, counted from 0.
     Parameter(usize),
     Clock(Clock),
 }
 
-/// How a constant becomes a value.
+/// How the text of a constant is read as a value.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) enum Reading {
     Number(Number),
     Text,
-    /// As a text without a type beside something of this one, or cast to it.
+    /// A text without a type that is compared with a value of this type, or cast to it.
     Typed(SqlType),
 }
 
-/// What type a number has by its digits.
+/// The type of a number, which depends on its digits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Number {
     Int4,
     Int8,
-    /// Precision and scale.
+    /// A numeric with its precision and scale.
     Numeric(u8, i8),
 }
 
-/// Digits of the numerics that are read here; others are planned each time. Up to here a double holds them exactly, so that
-/// its cast to one is the nearest, as that of a literal is.
+/// Maximum precision of numerics in holes. A double represents up to 15 digits exactly, so a cast of the hole to double
+/// is as precise as a literal's. Queries with longer numerics are planned each time.
 const NUMERIC_DIGITS_MAX: usize = 15;
 
 impl Number {
-    /// `None`: neither a plain integer nor a plain decimal fraction, or a long one.
+    /// The type of a number as written. `None` if it is too long, or neither a plain integer nor a plain decimal
+    /// fraction.
     pub(crate) fn of(written: &str) -> Option<Self> {
         let is_plain = |digits: &str| digits.bytes().all(|byte| byte.is_ascii_digit());
         if written.parse::<i32>().is_ok() {
@@ -78,7 +80,7 @@ impl Number {
         if !is_plain(whole) || !is_plain(fraction) || fraction.is_empty() {
             return None;
         }
-        // Of the number without its point, and of its zeros in front.
+        // Digits of the number without its decimal point and leading zeros.
         let digits = whole.trim_start_matches('0').len();
         let significant = if digits == 0 { fraction.trim_start_matches('0').len() } else { digits + fraction.len() };
         let precision = significant.max(1).max(fraction.len());
@@ -114,7 +116,7 @@ impl Number {
 }
 
 impl Hole {
-    /// Its value in a statement; the errors are those of the constant itself.
+    /// The hole's value in a statement. A text that cannot be read fails with the same error as a constant.
     pub(crate) fn value(
         &self,
         cut: &Cut,
@@ -138,16 +140,16 @@ fn read(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue, 
     Ok(constant(text, sql_type, format)?)
 }
 
-/// A query whose holes are being made.
+/// A query whose constants and parameters are being turned into holes.
 pub(crate) struct Opening<'a> {
     parameters: &'a [ScalarValue],
     constants: Vec<Lifted>,
-    /// Parameters that are holes.
+    /// Indexes of the parameters that are holes.
     open: Vec<usize>,
     clocks: Mutex<Vec<Clock>>,
 }
 
-/// A constant that became a placeholder of the query's tree.
+/// A constant that was replaced by a placeholder in the query's tree.
 struct Lifted {
     index: usize,
     what: What,
@@ -156,11 +158,11 @@ struct Lifted {
 enum What {
     Number(Number),
     Text,
-    /// A text that is cast.
+    /// A text that is cast to this type.
     Cast(SqlType),
 }
 
-/// The holes of a plan, and the constants that turned out to be none.
+/// A plan with its holes. `unfit` are constants that have to be part of the plan after all.
 pub(crate) struct Opened {
     pub plan: LogicalPlan,
     pub holes: Vec<Hole>,
@@ -168,8 +170,8 @@ pub(crate) struct Opened {
 }
 
 impl<'a> Opening<'a> {
-    /// Replaces what may be holes in `query`, which is what `cut` was read as. `held`: constants that are none.
-    /// `None`: the tree and the text do not tell the same constants.
+    /// Replaces constants in `query` by placeholders. `cut` is the query's text; `held` are constants that stay part of
+    /// the plan. `None` if the tree and the text disagree about the constants.
     pub(crate) fn lift(
         query: &mut ast::Query,
         cut: &Cut,
@@ -185,16 +187,20 @@ impl<'a> Opening<'a> {
             return None;
         }
         let Lift { lifted, uses, .. } = lift;
-        // A parameter that stands elsewhere, too, is part of the plan there. NULL is none that compares.
+        // A parameter is a hole only if all its uses are comparisons with columns. A NULL is part of the plan, since
+        // comparisons with NULL are never true.
         let is_open = |index: &usize| {
             let compared = uses.get(&(index + 1)).copied().unwrap_or(0);
-            compared > 0 && all_uses.get(&(index + 1)) == Some(&compared) && !parameters[*index].is_null()
+            let value = &parameters[*index];
+            // The comparison of a numeric without limits depends on its digits.
+            let is_plain = !value.is_null() && value.data_type() != UNLIMITED;
+            compared > 0 && all_uses.get(&(index + 1)) == Some(&compared) && is_plain
         };
         let open = (0..parameters.len()).filter(is_open).collect();
         Some(Self { parameters, constants: lifted, open, clocks: Mutex::default() })
     }
 
-    /// Types of the placeholders in the tree: the parameters, then what was lifted.
+    /// Types of the placeholders in the tree: first the client's parameters, then the replaced constants.
     pub(crate) fn types(&self, parameters: &[Option<SqlType>]) -> Vec<Option<SqlType>> {
         let of = |lifted: &Lifted| match &lifted.what {
             What::Number(number) => Some(number.sql_type()),
@@ -204,21 +210,22 @@ impl<'a> Opening<'a> {
         parameters.iter().cloned().chain(self.constants.iter().map(of)).collect()
     }
 
-    /// The function that stands for one of the session's clocks.
+    /// The hole for one of the session's clocks.
     pub(crate) fn clock(&self, clock: Clock) -> Arc<ScalarUDF> {
         let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
-        // Each call is a hole of its own: two that are one would be worked out apart from where they are used.
+        // Every call gets a hole of its own. The optimizer would take equal calls for a common subexpression and
+        // compute it apart from its uses.
         clocks.push(clock);
         hole(self.constants.len() + self.open.len() + clocks.len() - 1, clock_field(clock))
     }
 
-    /// Gives the placeholders of an unoptimized plan their types and the numbers of their holes.
+    /// Replaces the placeholders of an unoptimized plan by typed and numbered holes.
     pub(crate) fn finish(&self, plan: LogicalPlan) -> Result<Opened> {
         let mut found = Found { opening: self, readings: BTreeMap::new(), unfit: BTreeSet::new() };
         let plan = rewrite(plan, &mut |expr| found.expr(expr))?;
         let Found { readings, unfit, .. } = found;
         let constant = |(number, lifted): (usize, &Lifted)| {
-            // One that the plan does not show is never asked for.
+            // A constant that does not occur in the plan is never read, so any reading will do.
             Hole::Constant(lifted.index, readings.get(&number).cloned().unwrap_or(Reading::Text))
         };
         let mut holes: Vec<Hole> = self.constants.iter().enumerate().map(constant).collect();
@@ -228,7 +235,7 @@ impl<'a> Opening<'a> {
         Ok(Opened { plan, holes, unfit })
     }
 
-    /// Numbers of the parameters that are holes, counted from 0.
+    /// Indexes of the parameters that are holes, counted from 0.
     pub(crate) fn open_parameters(&self) -> &[usize] {
         &self.open
     }
@@ -242,7 +249,7 @@ fn clock_field(clock: Clock) -> FieldRef {
     Arc::new(Field::new("clock", clock.data_type(), true))
 }
 
-/// A plan's placeholders as functions, which expressions that are executed can be made of.
+/// Replaces a plan's placeholders by functions, which can be compiled to physical expressions.
 pub(crate) fn holes_as_functions(plan: LogicalPlan) -> Result<LogicalPlan> {
     rewrite(plan, &mut |expr| {
         let Expr::Placeholder(Placeholder { id, field: Some(field) }) = &expr else { return Ok(Transformed::no(expr)) };
@@ -257,13 +264,14 @@ pub(crate) fn holes_as_functions(plan: LogicalPlan) -> Result<LogicalPlan> {
 fn rewrite(plan: LogicalPlan, change: &mut dyn FnMut(Expr) -> Result<Transformed<Expr>>) -> Result<LogicalPlan> {
     let rewritten = plan.transform_up_with_subqueries(|plan| {
         let plan = plan.map_expressions(|expr| expr.transform_up(&mut *change))?;
-        // Always: what changed may lie below.
+        // Recomputed for every node, since its inputs may have changed.
         plan.map_data(LogicalPlan::recompute_schema)
     });
     rewritten.data()
 }
 
-/// The placeholder of a hole. It reads as the function will, since columns are named after expressions.
+/// The placeholder of a hole. It has the same text as the function that replaces it, since columns are named after
+/// expressions.
 fn placeholder(number: usize, field: Field) -> Expr {
     Expr::Placeholder(Placeholder { id: format!("hole{number}()"), field: Some(Arc::new(field)) })
 }
@@ -272,10 +280,10 @@ fn number_in(id: &str) -> Option<usize> {
     id.strip_prefix("hole")?.strip_suffix("()")?.parse().ok()
 }
 
-/// What is found out about the holes while the plan is walked.
+/// Collects the types of the holes while the plan is traversed.
 struct Found<'a, 'b> {
     opening: &'a Opening<'b>,
-    /// Of the lifted constants.
+    /// How each replaced constant is read, by its position among the replaced ones.
     readings: BTreeMap<usize, Reading>,
     unfit: BTreeSet<usize>,
 }
@@ -338,12 +346,11 @@ impl Found<'_, '_> {
     }
 }
 
-/// How a text is read beside something of `field`. `None`: its value decides.
+/// How a text is read when it is compared with a value of `field`. `None` if the result depends on the text's value.
 fn text_reading(field: &FieldRef) -> Option<(Reading, Field)> {
-    use SqlType::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Numeric, Text, Timestamp, Timestamptz, Uuid, Varchar};
+    use SqlType::{Bool, Date, Float4, Float8, Int2, Int4, Int8, Text, Timestamp, Timestamptz, Uuid, Varchar};
     let sql_type = match SqlType::of_field(field)? {
         Text | Varchar(_) => return Some((Reading::Text, Field::new("lit", DataType::Utf8, false))),
-        Numeric(_) => Numeric(None),
         sql_type @ (Bool | Int2 | Int4 | Int8 | Float4 | Float8 | Timestamptz | Timestamp | Date | Uuid) => sql_type,
         _ => return None,
     };
@@ -351,10 +358,10 @@ fn text_reading(field: &FieldRef) -> Option<(Reading, Field)> {
     Some((Reading::Typed(sql_type), field))
 }
 
-/// Types of lifted texts beside operators, as those of bare texts are found.
+/// Gives replaced texts beside operators the types that the texts themselves would get.
 #[derive(Debug)]
 pub(crate) struct HoleTypes {
-    /// Placeholders up to here are the client's.
+    /// Number of the client's parameters. Placeholders with higher numbers are replaced constants.
     pub parameters: usize,
 }
 
@@ -381,14 +388,14 @@ impl ExprPlanner for HoleTypes {
     }
 }
 
-/// Takes constants out of a tree.
+/// Replaces constants in a tree by placeholders.
 struct Lift<'a> {
     cut: &'a Cut,
     held: &'a BTreeSet<usize>,
-    /// Number of the first placeholder.
+    /// Number of the first new placeholder.
     first: usize,
     lifted: Vec<Lifted>,
-    /// Parameters beside columns: how often each.
+    /// Number of comparisons with columns for each parameter.
     uses: BTreeMap<usize, usize>,
 }
 
@@ -449,7 +456,8 @@ impl Lift<'_> {
                 self.operand(high)
             }
             ast::Expr::InList { expr, list, .. } if is_column(expr) => {
-                // Beside something of a type a text may be read as the common type of all.
+                // In a list that also has values of other types, a text is read as the common type of all. So it stays
+                // a constant.
                 let alike = list.iter().all(is_text) || !list.iter().any(is_text);
                 list.iter_mut().filter(|item| alike || !is_text(item)).try_for_each(|item| self.operand(item))
             }
@@ -514,10 +522,10 @@ fn is_number(expr: &ast::Expr) -> bool {
     matches!(expr, ast::Expr::Value(ValueWithSpan { value: Value::Number(..), .. }))
 }
 
-/// The constant that an operand is, and the type of time that it is cast to.
+/// The constant in an operand, and the type of time that it is cast to, if any.
 fn constant_of(expr: &ast::Expr) -> Option<(&ValueWithSpan, Option<SqlType>)> {
     let time_type = |data_type: &ast::DataType| {
-        // What is rounded stays as it is written.
+        // A type with a precision rounds the value, so the constant stays part of the plan.
         let sql_type = sql_type(data_type).ok().filter(|_| matches!(modifier(data_type), Ok(None)))?;
         matches!(sql_type, SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date).then_some(sql_type)
     };
@@ -529,18 +537,14 @@ fn constant_of(expr: &ast::Expr) -> Option<(&ValueWithSpan, Option<SqlType>)> {
         ast::Expr::TypedString(typed) if !typed.uses_odbc_syntax => {
             Some((&typed.value, Some(time_type(&typed.data_type)?)))
         }
-        ast::Expr::Cast {
-            kind: ast::CastKind::Cast | ast::CastKind::DoubleColon,
-            expr,
-            data_type,
-            array: false,
-            format: None,
-        } => match expr.as_ref() {
-            ast::Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)) => {
-                Some((value, Some(time_type(data_type)?)))
+        ast::Expr::Cast { kind: ast::CastKind::Cast | ast::CastKind::DoubleColon, expr, data_type, format: None } => {
+            match expr.as_ref() {
+                ast::Expr::Value(value) if matches!(value.value, Value::SingleQuotedString(_)) => {
+                    Some((value, Some(time_type(data_type)?)))
+                }
+                _ => None,
             }
-            _ => None,
-        },
+        }
         _ => None,
     }
 }
@@ -587,7 +591,7 @@ mod tests {
     fn parameters_are_holes_where_they_stand_beside_columns_only() {
         assert_eq!(lifted("SELECT 1 FROM t WHERE a = $1 AND b IN ($1, 5)").1, [0]);
         assert_eq!(lifted("SELECT $1 FROM t WHERE a = $1").1, [0_usize; 0]);
-        // NULL.
+        // The second parameter is NULL, which is never a hole.
         assert_eq!(lifted("SELECT 1 FROM t WHERE a = $2").1, [0_usize; 0]);
     }
 

@@ -1,6 +1,7 @@
-//! Calls that turn a table into a hypertable: `create_hypertable` and `create_distributed_hypertable`, with positional
-//! and named arguments, in the classic form and in that with `by_range` and `by_hash`. They are taken out of a SELECT
-//! before anything is planned.
+//! Calls that turn a table into a hypertable, `create_hypertable` and `create_distributed_hypertable`, and those that
+//! change its hash dimensions, `add_dimension` and `set_number_partitions`. Arguments may be
+//! positional or named, in the classic form or in the one with `by_range` and `by_hash`. The calls are found in a
+//! SELECT before anything is planned.
 
 use datafusion::sql::sqlparser::ast::{
     self, CastKind, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, SelectItem, SetExpr, TableFactor,
@@ -9,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 use meridian_pgtypes::parse_interval;
 use meridian_proto::time::US_PER_DAY;
 
-use super::statement::{ChunkInterval, HypertableCall, Name, Statement};
+use super::statement::{ChunkInterval, HypertableCall, Name, SpaceCall, Statement};
 use crate::error::SqlError;
 
 const CLASSIC: [&str; 17] = [
@@ -31,27 +32,35 @@ const CLASSIC: [&str; 17] = [
     "data_nodes",
     "distributed",
 ];
+const NEW_DIMENSION: [&str; 6] =
+    ["hypertable", "column_name", "number_partitions", "chunk_time_interval", "partitioning_func", "if_not_exists"];
+const GENERALIZED_DIMENSION: [&str; 3] = ["hypertable", "dimension", "if_not_exists"];
+const PARTITIONS: [&str; 3] = ["hypertable", "number_partitions", "dimension_name"];
 const GENERALIZED: [&str; 5] = ["relation", "dimension", "create_default_indexes", "if_not_exists", "migrate_data"];
 
-/// Functions of TimescaleDB that change the cluster, which other commands do here.
-const NODE_FUNCTIONS: [&str; 8] = [
+/// Functions of TimescaleDB that manage data nodes, and the distribution of hypertables over them. They are refused,
+/// since data nodes join by themselves here.
+const NODE_FUNCTIONS: [&str; 6] = [
     "add_data_node",
     "delete_data_node",
     "attach_data_node",
     "detach_data_node",
     "alter_data_node",
-    "add_dimension",
-    "set_number_partitions",
     "set_replication_factor",
 ];
 
-/// The special statement that a query is, if it is one.
+/// The hypertable call that a query consists of; `None` for any other query.
 pub(super) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError>> {
     let (function, as_table) = sole_function(query)?;
     let name = function.name.0.last()?.as_ident()?.value.to_ascii_lowercase();
     let name = match name.as_str() {
         "create_hypertable" => "create_hypertable",
         "create_distributed_hypertable" => "create_distributed_hypertable",
+        "add_dimension" | "set_number_partitions" => {
+            let FunctionArguments::List(list) = &function.args else { return None };
+            let adds = name == "add_dimension";
+            return Some(parse_space_call(adds, as_table, &list.args).map(|call| Statement::ChangeSpace(call.into())));
+        }
         other if NODE_FUNCTIONS.contains(&other) => {
             let error = SqlError::unsupported(format!("function {other} is not supported"))
                 .with_hint("Data nodes join by themselves: meridian start --role data --join; see meridian node list.");
@@ -63,7 +72,7 @@ pub(super) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError
     Some(parse_call(name, as_table, &list.args).map(|call| Statement::CreateHypertable(call.into())))
 }
 
-/// The function of `SELECT f(...)`, `SELECT (f(...)).*` or `SELECT * FROM f(...)`.
+/// The function of `SELECT f(...)`, `SELECT (f(...)).*` or `SELECT * FROM f(...)`, and whether its result is a table.
 fn sole_function(query: &ast::Query) -> Option<(Function, bool)> {
     let SetExpr::Select(select) = query.body.as_ref() else { return None };
     let [item] = select.projection.as_slice() else { return None };
@@ -106,13 +115,70 @@ enum Argument {
     Hash { column: String, partitions: Option<u32> },
 }
 
+/// Whether a call has the form with `by_range` or `by_hash`.
+fn is_generalized(args: &[FunctionArg]) -> bool {
+    args.iter().any(|arg| argument_name(arg).as_deref() == Some("dimension") || is_dimension(argument_expr(arg)))
+}
+
 fn parse_call(function: &'static str, as_table: bool, args: &[FunctionArg]) -> Result<HypertableCall, SqlError> {
-    let generalized = args.iter().any(|arg| {
-        let name = argument_name(arg);
-        name.as_deref() == Some("dimension") || is_dimension(argument_expr(arg))
-    });
-    let names: &[&str] = if generalized { &GENERALIZED } else { &CLASSIC };
-    let mut given: Vec<(&str, Argument)> = Vec::new();
+    let generalized = is_generalized(args);
+    let names: &[&'static str] = if generalized { &GENERALIZED } else { &CLASSIC };
+    Arguments::read(function, names, args)?.finish(as_table, generalized)
+}
+
+fn parse_space_call(adds: bool, as_table: bool, args: &[FunctionArg]) -> Result<SpaceCall, SqlError> {
+    let generalized = adds && is_generalized(args);
+    let (function, names): (_, &[&'static str]) = match (adds, generalized) {
+        (false, _) => ("set_number_partitions", &PARTITIONS),
+        (true, false) => ("add_dimension", &NEW_DIMENSION),
+        (true, true) => ("add_dimension", &GENERALIZED_DIMENSION),
+    };
+    let mut given = Arguments::read(function, names, args)?;
+    let relation = given.text("hypertable")?.ok_or_else(|| SqlError::new("22023", "hypertable cannot be NULL"))?;
+    let (mut added, mut partitions) = (given.text("column_name")?, given.integer("number_partitions")?);
+    match given.take("dimension") {
+        Some(Argument::Hash { column, partitions: cells }) => {
+            (added, partitions) = (Some(column), cells.map(i64::from));
+        }
+        Some(Argument::Range { .. }) => return Err(one_time_dimension()),
+        _ => {}
+    }
+    if given.take("chunk_time_interval").is_some_and(|interval| interval != Argument::Null) {
+        return Err(if partitions.is_some() {
+            SqlError::new("22023", "cannot specify both the number of partitions and an interval")
+        } else {
+            one_time_dimension()
+        });
+    }
+    if adds && added.is_none() {
+        return Err(SqlError::new("22023", "column_name cannot be NULL"));
+    }
+    let missing = || SqlError::new("22023", "cannot omit both the number of partitions and the interval");
+    let call = SpaceCall {
+        function,
+        as_table,
+        generalized,
+        table: Name::parse(&relation)?,
+        added,
+        dimension: given.text("dimension_name")?,
+        partitions: partition_count(partitions.ok_or_else(missing)?)?,
+        if_not_exists: given.bool("if_not_exists")?.unwrap_or(false),
+    };
+    given.refuse_rest()?;
+    Ok(call)
+}
+
+fn one_time_dimension() -> SqlError {
+    SqlError::unsupported("a hypertable with several time dimensions is not supported")
+        .with_hint("Use a number of partitions, or by_hash.")
+}
+
+fn place_arguments(
+    function: &'static str,
+    names: &[&'static str],
+    args: &[FunctionArg],
+) -> Result<Vec<(&'static str, Argument)>, SqlError> {
+    let mut given: Vec<(&'static str, Argument)> = Vec::new();
     for (index, arg) in args.iter().enumerate() {
         let name = match argument_name(arg) {
             Some(name) => names.iter().find(|known| **known == name).copied(),
@@ -125,7 +191,7 @@ fn parse_call(function: &'static str, as_table: bool, args: &[FunctionArg]) -> R
         let expr = argument_expr(arg).ok_or_else(|| no_such_function(function, args.len()))?;
         given.push((name, evaluate(expr)?));
     }
-    Arguments { function, given }.finish(as_table, generalized)
+    Ok(given)
 }
 
 fn no_such_function(function: &str, arguments: usize) -> SqlError {
@@ -154,7 +220,7 @@ pub(super) fn argument_expr(arg: &FunctionArg) -> Option<&Expr> {
     }
 }
 
-/// `name := value`, which the parser takes for an operator.
+/// The sides of `name := value`, which sqlparser reads as an operator.
 fn assignment(expr: &Expr) -> Option<(&Expr, &Expr)> {
     match expr {
         Expr::BinaryOp { left, op: ast::BinaryOperator::Assignment, right } => Some((left.as_ref(), right.as_ref())),
@@ -174,6 +240,10 @@ struct Arguments {
 }
 
 impl Arguments {
+    fn read(function: &'static str, names: &[&'static str], args: &[FunctionArg]) -> Result<Self, SqlError> {
+        Ok(Self { function, given: place_arguments(function, names, args)? })
+    }
+
     fn finish(mut self, as_table: bool, generalized: bool) -> Result<HypertableCall, SqlError> {
         let relation = self.text("relation")?.ok_or_else(|| SqlError::new("22023", "relation cannot be NULL"))?;
         let mut call = HypertableCall {
@@ -189,7 +259,7 @@ impl Arguments {
             if_not_exists: self.bool("if_not_exists")?.unwrap_or(false),
             migrate_data: self.bool("migrate_data")?.unwrap_or(false),
         };
-        // Indexes are what segments are sorted by; asking for them changes nothing.
+        // Accepted without effect: segments are sorted by the columns that TimescaleDB would index.
         let _ = self.bool("create_default_indexes")?;
         if generalized {
             match self.take("dimension") {
@@ -236,7 +306,7 @@ impl Arguments {
         Ok(())
     }
 
-    /// What is left must say nothing.
+    /// Refuses all remaining arguments that are not NULL.
     fn refuse_rest(self) -> Result<(), SqlError> {
         match self.given.into_iter().find(|(_, value)| *value != Argument::Null) {
             Some((name, _)) => {
@@ -302,7 +372,7 @@ fn partition_count(count: i64) -> Result<u32, SqlError> {
     }
 }
 
-/// Months count 30 days, as TimescaleDB counts them for chunks.
+/// Reads an interval in microseconds. A month counts as 30 days, as in TimescaleDB's chunk intervals.
 fn interval_us(text: &str) -> Result<i64, SqlError> {
     let interval = parse_interval(text).map_err(|error| SqlError::new(error.sqlstate, error.message))?;
     let days = i64::from(interval.months) * 30 + i64::from(interval.days);
@@ -361,7 +431,7 @@ fn constant(value: &Value) -> Option<Argument> {
     })
 }
 
-/// `by_range('time', INTERVAL '1 day')` or `by_hash('device', 4)`.
+/// Reads `by_range('time', INTERVAL '1 day')` or `by_hash('device', 4)`.
 fn dimension(function: &Function) -> Result<Option<Argument>, SqlError> {
     let name = function.name.to_string().to_ascii_lowercase();
     let names: [&str; 2] = match name.as_str() {
@@ -460,6 +530,21 @@ mod tests {
         assert_eq!(found.table, Name { schema: Some("public".to_owned()), name: "T".to_owned() });
         assert_eq!(found.interval, Some(ChunkInterval::Us(3_600_000_000)));
         assert!(found.generalized && found.if_not_exists && found.as_table);
+    }
+
+    #[test]
+    fn hash_dimensions_are_added_in_both_forms_and_get_other_numbers() {
+        let space = |sql: &str| match parse(sql).unwrap().remove(0) {
+            Statement::ChangeSpace(call) => (call.added.clone(), call.dimension.clone(), call.partitions),
+            other => panic!("{other:?}"),
+        };
+        let device = || Some("device".to_owned());
+        assert_eq!(space("SELECT add_dimension('t', 'device', 4)"), (device(), None, 4));
+        assert_eq!(space("SELECT * FROM add_dimension('t', by_hash('device', 5))"), (device(), None, 5));
+        assert_eq!(space("SELECT set_number_partitions('t', 6, 'device')"), (None, device(), 6));
+        assert_eq!(refused("SELECT add_dimension('t', by_range('other'))").sqlstate, "0A000");
+        assert_eq!(refused("SELECT add_dimension('t', 'device')").sqlstate, "22023");
+        assert_eq!(refused("SELECT set_number_partitions('t', 0)").sqlstate, "22023");
     }
 
     #[test]

@@ -1,91 +1,104 @@
-//! Operators with a jsonb among their operands: those that there are, and the names of the others.
+//! Plans operators on jsonb as function calls.
 
 use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::Expr;
-use datafusion::logical_expr::expr::Cast;
 use datafusion::logical_expr::planner::RawBinaryExpr;
+use datafusion::logical_expr::{Expr, ExprSchemable};
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
 
+use super::arrays::typed;
 use super::comparisons::{known_type, no_operator};
 use super::errors::external;
-use super::functions::convert::constant;
-use super::functions::json::json_get;
+use super::functions::called;
 use crate::error::SqlError;
 
-/// `None`: an operator that is not jsonb's.
+/// Plans an operator on jsonb; `None` if neither operand makes it one.
 pub(super) fn plan(expr: &RawBinaryExpr, schema: &DFSchema, format: &Format) -> Result<Option<Expr>> {
     use BinaryOperator::{
-        Arrow, ArrowAt, AtArrow, AtAt, AtQuestion, HashArrow, HashLongArrow, HashMinus, LongArrow, Question,
+        Arrow, ArrowAt, AtArrow, AtAt, AtQuestion, HashArrow, HashLongArrow, HashMinus, LongArrow, Minus, Question,
         QuestionAnd, QuestionPipe, StringConcat,
     };
-    if !matches!(
-        expr.op,
-        Arrow
-            | ArrowAt
-            | AtArrow
-            | AtAt
-            | AtQuestion
-            | HashArrow
-            | HashLongArrow
-            | HashMinus
-            | LongArrow
-            | Question
-            | QuestionAnd
-            | QuestionPipe
-            | StringConcat
-    ) {
-        return Ok(None);
-    }
+    let is_only_jsonbs = match &expr.op {
+        Arrow | AtAt | AtQuestion | HashArrow | HashLongArrow | HashMinus | LongArrow | Question | QuestionAnd
+        | QuestionPipe => true,
+        ArrowAt | AtArrow | StringConcat => false,
+        // Returns before `known_type` computes the left type a second time, which takes long for long sums.
+        Minus if matches!(expr.left.get_type(schema), Ok(DataType::Utf8)) => false,
+        _ => return Ok(None),
+    };
     let (left, right) = (known_type(&expr.left, schema), known_type(&expr.right, schema));
     let is_jsonb = |t: &Option<SqlType>| *t == Some(SqlType::Jsonb);
-    match &expr.op {
-        Arrow | LongArrow | HashArrow | HashLongArrow if is_jsonb(&left) => {}
-        StringConcat if is_jsonb(&left) && matches!(right, None | Some(SqlType::Jsonb)) => return refused(&expr.op),
-        StringConcat if is_jsonb(&right) && left.is_none() => return refused(&expr.op),
-        AtArrow | ArrowAt if is_jsonb(&left) || is_jsonb(&right) => return refused(&expr.op),
-        Question | QuestionAnd | QuestionPipe | AtQuestion | AtAt | HashMinus if is_jsonb(&left) => {
-            return refused(&expr.op);
+    let is_pair = is_jsonb(&left) && matches!(right, None | Some(SqlType::Jsonb)) || is_jsonb(&right) && left.is_none();
+    let texts = || SqlType::Array(Box::new(SqlType::Text));
+    let (function, operand) = match &expr.op {
+        StringConcat if is_pair => ("jsonb_concat", SqlType::Jsonb),
+        AtArrow | ArrowAt if is_pair => ("jsonb_contains", SqlType::Jsonb),
+        _ if !is_jsonb(&left) => {
+            return if is_only_jsonbs { Err(refused(expr, left.as_ref(), right.as_ref())) } else { Ok(None) };
         }
-        Arrow | LongArrow | HashArrow | HashLongArrow | Question | QuestionAnd | QuestionPipe | AtQuestion | AtAt
-        | HashMinus => {
-            return Err(no_operator(left.as_ref(), &expr.op.to_string(), right.as_ref()));
+        Arrow | LongArrow | Minus => match &right {
+            Some(SqlType::Int2 | SqlType::Int4 | SqlType::Int8) => (function_of(&expr.op), SqlType::Int8),
+            Some(SqlType::Array(_)) if expr.op == Minus => ("jsonb_delete", texts()),
+            _ => (function_of(&expr.op), SqlType::Text),
+        },
+        HashArrow | HashLongArrow | HashMinus | QuestionAnd | QuestionPipe => (function_of(&expr.op), texts()),
+        Question => ("jsonb_exists", SqlType::Text),
+        AtQuestion | AtAt => {
+            return Err(external(SqlError::unsupported(format!("operator {} of jsonb is not supported", expr.op))));
         }
         _ => return Ok(None),
-    }
-    let takes_path = matches!(expr.op, HashArrow | HashLongArrow);
-    let place = place(&expr.right, right.as_ref(), takes_path, format)?;
-    let Some(place) = place else {
-        return Err(no_operator(left.as_ref(), &expr.op.to_string(), right.as_ref()));
     };
-    Ok(Some(json_get(expr.left.clone(), place, matches!(expr.op, LongArrow | HashLongArrow))))
+    if right.as_ref().is_some_and(|right| !is_taken_as(right, &operand)) {
+        return Err(refused(expr, left.as_ref(), right.as_ref()));
+    }
+    let left = typed(expr.left.clone(), left.as_ref(), SqlType::Jsonb, format)?;
+    let right = typed(expr.right.clone(), right.as_ref(), operand, format)?;
+    // `a <@ b` is `b @> a`.
+    let arguments = if expr.op == ArrowAt { vec![right, left] } else { vec![left, right] };
+    called(function, arguments).map(Some)
 }
 
-fn refused(op: &BinaryOperator) -> Result<Option<Expr>> {
-    Err(external(SqlError::unsupported(format!("operator {op} of jsonb is not supported"))))
+fn refused(
+    expr: &RawBinaryExpr,
+    left: Option<&SqlType>,
+    right: Option<&SqlType>,
+) -> datafusion::common::DataFusionError {
+    no_operator(left, &expr.op.to_string(), right)
 }
 
-/// The key, index or path as [`json_get`] takes it. `None`: of another type.
-fn place(expr: &Expr, known: Option<&SqlType>, takes_path: bool, format: &Format) -> Result<Option<Expr>> {
-    let path = SqlType::Array(Box::new(SqlType::Text));
-    Ok(Some(match known {
-        None => match expr {
-            Expr::Literal(ScalarValue::Utf8(Some(text)), _) if takes_path => {
-                Expr::Literal(constant(text, &path, format)?, None)
-            }
-            Expr::Literal(ScalarValue::Utf8(_), _) if !takes_path => expr.clone(),
-            expr => {
-                let wanted = if takes_path { path.arrow() } else { DataType::Utf8 };
-                Expr::Cast(Cast::new(Box::new(expr.clone()), wanted))
-            }
-        },
-        Some(SqlType::Text | SqlType::Varchar(_)) if !takes_path => expr.clone(),
-        Some(SqlType::Int2 | SqlType::Int4 | SqlType::Int8) if !takes_path => {
-            Expr::Cast(Cast::new(Box::new(expr.clone()), DataType::Int64))
-        }
-        Some(SqlType::Array(element)) if takes_path && element.arrow() == DataType::Utf8 => expr.clone(),
-        Some(_) => return Ok(None),
-    }))
+/// Whether PostgreSQL converts a value to the wanted type without an explicit cast.
+fn is_taken_as(given: &SqlType, wanted: &SqlType) -> bool {
+    use SqlType::{Array, Int2, Int4, Int8, Text, Varchar};
+    match (given, wanted) {
+        (Text | Varchar(_), Text) | (Int2 | Int4 | Int8, Int8) => true,
+        (Array(given), Array(wanted)) => is_taken_as(given, wanted),
+        (given, wanted) => given == wanted,
+    }
+}
+
+fn function_of(op: &BinaryOperator) -> &'static str {
+    match op {
+        BinaryOperator::Arrow | BinaryOperator::HashArrow => "json_get",
+        BinaryOperator::LongArrow | BinaryOperator::HashLongArrow => "json_get_text",
+        BinaryOperator::HashMinus => "jsonb_delete_path",
+        BinaryOperator::QuestionAnd => "jsonb_exists_all",
+        BinaryOperator::QuestionPipe => "jsonb_exists_any",
+        _ => "jsonb_delete",
+    }
+}
+
+/// Plans `value['key']` and `value[0]`.
+pub(super) fn subscript(value: Expr, key: Expr, schema: &DFSchema) -> Result<Expr> {
+    let key = match key.get_type(schema)? {
+        index if index.is_integer() => key.cast_to(&DataType::Int64, schema)?,
+        _ => key,
+    };
+    called("json_get", vec![value, key])
+}
+
+/// The key of a subscript that was written as a text.
+pub(super) fn key(name: &ScalarValue) -> Expr {
+    Expr::Literal(name.clone(), None)
 }

@@ -1,5 +1,5 @@
-//! Names of output columns as PostgreSQL gives them (`FigureColname` in parse_target.c), put into the statement as
-//! aliases before it is planned. A name that occurs twice gets a hidden suffix, which is cut off where columns are told.
+//! Names of output columns, as PostgreSQL derives them (`FigureColname` in parse_target.c). They are added to a
+//! statement as aliases before it is planned. Repeated names get a hidden suffix, which clients never see.
 
 use std::collections::HashMap;
 
@@ -9,15 +9,15 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::ddl::identifier;
 
-/// Begins the hidden part of a name. No client can write it.
+/// First character of the hidden part of a name. No client can write it.
 pub(super) const HIDDEN: char = '\u{1}';
 
-/// The name as a client sees it.
+/// The name without its hidden part, as clients see it.
 pub(crate) fn shown(name: &str) -> &str {
     name.split(HIDDEN).next().unwrap_or(name)
 }
 
-/// Names the columns of the leftmost SELECT of a query, which names those of the whole.
+/// Names the columns of the leftmost SELECT of a query. Those are the names of the whole query.
 pub(crate) fn name_columns(query: &mut Query) {
     let mut body = query.body.as_mut();
     loop {
@@ -30,7 +30,7 @@ pub(crate) fn name_columns(query: &mut Query) {
     }
 }
 
-/// Names what has no name in a SELECT list.
+/// Names the unnamed columns of a SELECT list.
 pub(crate) fn name_select(select: &mut Select) {
     let has_wildcard = select
         .projection
@@ -48,7 +48,8 @@ pub(crate) fn name_select(select: &mut Select) {
         let name = name.unwrap_or_else(|| column_name(expr));
         let count = seen.entry(name.clone()).or_default();
         *count += 1;
-        // A column keeps its own name, and its qualifier; under a wildcard it would come twice.
+        // A column keeps its own name and its qualifier. Beside a wildcard it needs an alias, since the wildcard may
+        // return it, too.
         if is_column && !given && *count == 1 && !has_wildcard {
             continue;
         }
@@ -59,12 +60,13 @@ pub(crate) fn name_select(select: &mut Select) {
     }
 }
 
-/// PostgreSQL's name of an expression without alias.
+/// PostgreSQL's name for an expression without an alias.
 pub(crate) fn column_name(expr: &Expr) -> String {
     figure(expr).map_or_else(|| "?column?".to_owned(), |(name, _)| name)
 }
 
-/// The name and how strongly it speaks: 2 a column's or function's, 1 a type's or `case`.
+/// The name and its strength, as in PostgreSQL: 2 for the name of a column or function, 1 for a type or `case`. A cast
+/// takes the name of its operand only if that is strong.
 fn figure(expr: &Expr) -> Option<(String, u8)> {
     let strong = |name: &str| Some((name.to_owned(), 2));
     match expr {
@@ -122,7 +124,7 @@ fn subquery_name(query: &Query) -> Option<(String, u8)> {
     }
 }
 
-/// The type's name in pg_type.
+/// The type's name in `pg_type`.
 fn type_name(data_type: &DataType) -> String {
     match data_type {
         DataType::Int(_) | DataType::Integer(_) | DataType::Int4(_) => "int4",

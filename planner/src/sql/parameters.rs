@@ -1,17 +1,20 @@
-//! Types that the places of parameters tell: `$1::int` makes `$1` an integer, `LIMIT $1` a bigint, as long as it stands
-//! nowhere else.
+//! Infers types of parameters from where they are used. `$1::int` makes `$1` an integer, and `LIMIT $1` makes it a
+//! bigint, provided that all its uses agree.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
+use arrow::datatypes::DataType;
 use datafusion::sql::sqlparser::ast::{
     self, CastKind, Expr, LimitClause, Value, ValueWithSpan, Visit, Visitor, visit_expressions,
 };
 use meridian_proto::SqlType;
 
+use super::catalog_types::CatalogType;
+use super::statement::Query;
 use super::types::sql_type;
 
-/// `known`, with what casts and counts of rows in a query tell about the others.
+/// Completes the `known` types with those that follow from casts and from LIMIT, OFFSET and FETCH.
 pub(crate) fn with_places(query: &ast::Query, known: &[Option<SqlType>]) -> Vec<Option<SqlType>> {
     let mut places = Places::default();
     let _: ControlFlow<()> = query.visit(&mut places);
@@ -25,7 +28,40 @@ pub(crate) fn with_places(query: &ast::Query, known: &[Option<SqlType>]) -> Vec<
     types
 }
 
-/// How often each parameter stands in a query.
+/// The type in which a client sends a parameter of a catalog type. Names are texts, which are looked up while the
+/// statement runs.
+fn sent_as(catalog_type: CatalogType) -> SqlType {
+    match catalog_type.arrow() {
+        DataType::UInt32 if !catalog_type.is_named() => SqlType::Int8,
+        DataType::List(_) => SqlType::Array(Box::new(SqlType::Int8)),
+        _ => SqlType::Text,
+    }
+}
+
+impl Query {
+    /// Parameters whose only use is a cast to a catalog type, counted from 0, with that type. Clients are told exactly
+    /// these types: some have built-in support only for them, and would query the catalog for any other.
+    pub(crate) fn catalog_parameters(&self) -> Vec<(usize, CatalogType)> {
+        let Some(tree) = self.tree.get() else { return Vec::new() };
+        let mut found = Vec::new();
+        let _: ControlFlow<()> = visit_expressions(tree.as_ref(), |expr| {
+            if let Expr::Cast { expr, data_type, .. } = expr
+                && let (Some(number), Some(catalog_type)) = (parameter(expr), CatalogType::of_cast(data_type))
+                && !catalog_type.is_named()
+            {
+                found.extend(number.checked_sub(1).map(|index| (index, catalog_type)));
+            }
+            ControlFlow::Continue(())
+        });
+        if !found.is_empty() {
+            let uses = parameter_uses(tree);
+            found.retain(|(index, _)| uses.get(&(index + 1)) == Some(&1));
+        }
+        found
+    }
+}
+
+/// The number of uses of each parameter in a query.
 pub(crate) fn parameter_uses(query: &ast::Query) -> BTreeMap<usize, usize> {
     let mut uses = BTreeMap::new();
     let _: ControlFlow<()> = visit_expressions(query, |expr| {
@@ -37,10 +73,10 @@ pub(crate) fn parameter_uses(query: &ast::Query) -> BTreeMap<usize, usize> {
     uses
 }
 
-/// Most parameters that a statement can have.
+/// Maximum number of parameters in a statement. The protocol counts them with 16 bits.
 const PARAMETERS_MAX: usize = 65_535;
 
-/// Where the parameters of a query stand.
+/// The uses of all parameters in a query.
 #[derive(Default)]
 struct Places {
     uses: Vec<Uses>,
@@ -49,12 +85,12 @@ struct Places {
 #[derive(Clone, Default)]
 struct Uses {
     all: usize,
-    /// Of those that tell a type, which.
+    /// The types that follow from the uses, where a type does.
     types: Vec<Option<SqlType>>,
 }
 
 impl Uses {
-    /// The type that all uses tell.
+    /// The common type of all uses; `None` if they disagree or if a use has no type.
     fn agreed(&self) -> Option<SqlType> {
         let first = self.types.first()?.clone();
         let agree = self.all == self.types.len() && self.types.iter().all(|told| *told == first);
@@ -63,7 +99,7 @@ impl Uses {
 }
 
 impl Places {
-    /// `None`: not a parameter.
+    /// The uses of a parameter; `None` if the expression is not a parameter.
     fn uses_of(&mut self, expr: &Expr) -> Option<&mut Uses> {
         let index = parameter(expr)?.checked_sub(1).filter(|index| *index < PARAMETERS_MAX)?;
         if self.uses.len() <= index {
@@ -94,7 +130,11 @@ impl Visitor for Places {
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
         if let Expr::Cast { kind: CastKind::Cast | CastKind::DoubleColon, expr, data_type, .. } = expr {
-            self.tell(expr, sql_type(data_type).ok().map(unlimited));
+            let told = match CatalogType::of_cast(data_type) {
+                Some(catalog_type) => Some(sent_as(catalog_type)),
+                None => sql_type(data_type).ok().map(unlimited),
+            };
+            self.tell(expr, told);
         } else if let Some(uses) = self.uses_of(expr) {
             uses.all += 1;
         }
@@ -109,7 +149,7 @@ fn parameter(expr: &Expr) -> Option<usize> {
     }
 }
 
-/// A parameter's length is the client's.
+/// The type without its limits: the client may send a longer value than the cast keeps.
 fn unlimited(sql_type: SqlType) -> SqlType {
     match sql_type {
         SqlType::Numeric(_) => SqlType::Numeric(None),
@@ -138,6 +178,7 @@ mod tests {
         check("SELECT a FROM t LIMIT $1 OFFSET $2", &[count.clone(), count.clone()]);
         check("SELECT a FROM (SELECT a FROM t OFFSET $2) t FETCH FIRST $1 ROWS ONLY", &[count.clone(), count.clone()]);
         check("SELECT a FROM t WHERE b = $1 LIMIT $1", &[None]);
+        check("SELECT $1::regclass, $2::oid", &[Some(SqlType::Text), Some(SqlType::Int8)]);
         let query = parse_query_text("SELECT $1::int").unwrap();
         assert_eq!(with_places(&query, &[Some(SqlType::Text)]), [Some(SqlType::Text)]);
     }

@@ -1,5 +1,5 @@
-//! From text to statements. sqlparser reads queries, INSERT and CREATE TABLE; the rest is short enough to be read by
-//! hand, in every form that clients send.
+//! Parses texts to statements. sqlparser reads queries, INSERT and CREATE TABLE. The other statements are short, and
+//! are read here in every form that clients send.
 
 use std::sync::Arc;
 
@@ -10,24 +10,32 @@ use meridian_proto::SqlType;
 
 use super::alter::alter_table;
 use super::calls::procedure_call;
+use super::change;
 use super::copy::parse_copy;
-use super::ddl::{create_table, object_name};
+use super::cursors::{close, declare, fetch};
+use super::ddl::{create_table, identifier, object_name};
 use super::dialect::Postgres;
 use super::hypertable::find_call;
+use super::locking;
+use super::roles;
+use super::savepoints::{create_extension, discard, lock, release, rollback_to, savepoint, unlisten};
+use super::sequences;
 use super::statement::{
-    ExplainOptions, Insert, InsertSource, Isolation, Name, Query, SetValue, Statement, TransactionModes,
+    CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Insert, InsertSource, Isolation, Name,
+    NewObject, Query, SetValue, Statement, TransactionModes,
 };
+use super::table_change;
 use super::tokens::{Cursor, position_of, slice, split, syntax_error, tokenize};
 use super::types::sql_type;
 use crate::error::SqlError;
 
-/// Parses a text of any number of statements.
+/// Parses a text with any number of statements.
 pub(crate) fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
     let pieces = split(tokenize(text)?);
     pieces.iter().map(|tokens| parse_tokens(text, tokens)).collect()
 }
 
-/// Parses one query out of its tokens.
+/// Parses the tokens of a single query.
 pub(super) fn parse_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
     match parse_sql(text, tokens)? {
         ast::Statement::Query(query) => Ok(query.into()),
@@ -40,7 +48,7 @@ pub(crate) fn parse_query_text(text: &str) -> Result<Arc<ast::Query>, SqlError> 
 }
 
 impl Query {
-    /// As sqlparser reads it.
+    /// The query's syntax tree, parsed when it is first needed.
     pub(crate) fn tree(&self) -> Result<Arc<ast::Query>, SqlError> {
         if let Some(tree) = self.tree.get() {
             return Ok(Arc::clone(tree));
@@ -59,7 +67,8 @@ pub(crate) fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
     Ok(expr)
 }
 
-/// A statement whose error is told when it is its turn, not while the text is read.
+/// Turns an error into a statement that fails when it is executed. Only syntax errors fail the whole text before
+/// anything runs.
 fn refused(result: Result<Statement, SqlError>) -> Result<Statement, SqlError> {
     match result {
         Err(error) if error.sqlstate != "42601" => Ok(Statement::Refused(error)),
@@ -80,14 +89,30 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     match word.as_str() {
         "select" | "values" | "with" | "table" => query_statement(cursor),
         "insert" => insert(cursor),
+        "update" => change::update(cursor),
+        "delete" => change::delete(cursor),
+        "truncate" => change::truncate(cursor),
         "create" => create(cursor),
         "copy" => {
             cursor.skip(1);
             parse_copy(cursor)
         }
         "drop" if cursor.is_word_at(1, "table") => drop_table(cursor),
+        "drop" if is_role_at(cursor, 1) => roles::drop_roles(cursor),
+        "drop" if cursor.is_word_at(1, "owned") => roles::drop_owned(cursor),
+        "grant" | "revoke" => roles::grant(cursor),
+        "reassign" => roles::reassign_owned(cursor),
+        "drop" if let Some(kind) = dropped(cursor) => drop_objects(cursor, kind),
         "alter" if cursor.is_word_at(1, "table") => alter_table(cursor),
+        "alter" if is_role_at(cursor, 1) || has_owner(cursor) => roles::alter(cursor),
         "call" => call(cursor),
+        "savepoint" => savepoint(cursor),
+        "release" => release(cursor),
+        "declare" => declare(cursor),
+        "fetch" | "move" => fetch(cursor, word == "move"),
+        "close" => close(cursor),
+        "lock" => lock(cursor),
+        "unlisten" => unlisten(cursor),
         "begin" | "start" | "commit" | "end" | "rollback" | "abort" => transaction(cursor, &word),
         "set" | "reset" | "show" | "discard" => parameter(cursor, &word),
         "prepare" | "execute" | "deallocate" => prepared(cursor, &word),
@@ -96,7 +121,33 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
 }
 
-/// Known statements that are not supported are told by name; anything else is a syntax error.
+fn is_role_at(cursor: &Cursor, place: usize) -> bool {
+    ["role", "user", "group"].iter().any(|word| cursor.is_word_at(place, word))
+}
+
+/// Whether ALTER is about privileges, or about an object that only its owner can be changed of.
+fn has_owner(cursor: &Cursor) -> bool {
+    ["default", "view", "sequence", "schema", "database"].iter().any(|word| cursor.is_word_at(1, word))
+}
+
+fn dropped(cursor: &Cursor) -> Option<Dropped> {
+    match cursor.rest().get(1).map(|token| &token.token) {
+        Some(Token::Word(word)) => Dropped::parse(&word.value.to_ascii_lowercase()),
+        _ => None,
+    }
+}
+
+/// Parses a query within another statement, up to its end.
+pub(super) fn parse_query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    match cursor.peek() {
+        Some(Token::LParen) => query_statement(cursor),
+        _ if ["select", "values", "with", "table"].iter().any(|word| cursor.is_word(word)) => query_statement(cursor),
+        _ => Err(cursor.error()),
+    }
+}
+
+/// The error for a statement that cannot be parsed. PostgreSQL's statements that are not supported are named; anything
+/// else is a syntax error.
 fn refuse(cursor: &Cursor, word: &str) -> SqlError {
     let unsupported = |what: String| SqlError::unsupported(format!("{what} is not supported"));
     let second = match cursor.rest().get(1).map(|token| &token.token) {
@@ -104,19 +155,16 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
         _ => String::new(),
     };
     match word {
-        "savepoint" | "release" => unsupported("SAVEPOINT".to_owned())
-            .with_hint("Subtransactions are not supported; ROLLBACK the whole transaction."),
-        "drop" | "alter" | "comment" | "refresh" | "security" | "reassign" => {
+        "drop" | "alter" | "comment" | "refresh" | "security" => {
             unsupported(format!("{} {second}", word.to_ascii_uppercase()))
         }
-        "update" | "delete" | "truncate" | "merge" | "vacuum" | "analyze" | "cluster" | "reindex" | "lock"
-        | "listen" | "unlisten" | "notify" | "declare" | "fetch" | "move" | "close" | "do" | "grant" | "revoke"
-        | "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
+        "merge" | "vacuum" | "analyze" | "cluster" | "reindex" | "listen" | "notify" | "do" | "load" | "checkpoint"
+        | "import" => unsupported(word.to_ascii_uppercase()),
         _ => cursor.error(),
     }
 }
 
-fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
+pub(super) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
     let dialect = Postgres::for_tokens(tokens.len());
     let mut parser =
         Parser::new(&dialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens.to_vec());
@@ -129,10 +177,11 @@ fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, Sql
     Ok(statement)
 }
 
-/// Nesting of parentheses, subqueries and the like that sqlparser follows on the stack.
+/// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
 const RECURSION_MAX: usize = 100;
 
-/// sqlparser says `Expected: x, found: y at Line: 1, Column: 7`; the place tells PostgreSQL's message.
+/// Translates sqlparser's errors, such as `Expected: x, found: y at Line: 1, Column: 7`. PostgreSQL's message names the
+/// token at that place.
 fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserError) -> SqlError {
     let message = match error {
         ParserError::RecursionLimitExceeded => {
@@ -169,10 +218,18 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return call;
     }
     if let ast::SetExpr::Select(select) = query.body.as_ref()
-        && select.into.is_some()
+        && let Some(into) = &select.into
     {
-        return Err(SqlError::unsupported("SELECT INTO is not supported")
-            .with_hint("Create the table, then INSERT ... SELECT."));
+        let [target] = into.targets.as_slice() else { return Err(cursor.error()) };
+        if into.temporary {
+            return Err(SqlError::unsupported("SELECT INTO TEMPORARY is not supported"));
+        }
+        let name = Name::parse(&target.to_string())?;
+        let mut query = *query;
+        if let ast::SetExpr::Select(select) = query.body.as_mut() {
+            select.into = None;
+        }
+        return Ok(create_table_as(name, Vec::new(), query, true, false));
     }
     if matches!(
         query.body.as_ref(),
@@ -181,7 +238,7 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Err(SqlError::unsupported("WITH before a data-modifying statement is not supported"));
     }
     if !query.locks.is_empty() {
-        return Err(SqlError::unsupported("SELECT FOR UPDATE/SHARE is not supported"));
+        return Ok(Statement::LockingQuery(locking::locking_query(*query)?.into()));
     }
     let text = match cursor.rest() {
         [first, .., last] => slice(cursor.text, first, last),
@@ -190,7 +247,7 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::Query(Query::read(text, query.into())))
 }
 
-/// `CALL f(...)` is planned as `SELECT f(...)`.
+/// Plans `CALL f(...)` as `SELECT f(...)`.
 fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let Some(first) = cursor.rest().first().cloned() else { return Err(cursor.error()) };
     cursor.skip(1);
@@ -206,26 +263,29 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 
 fn insert(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let ast::Statement::Insert(insert) = parse_sql(cursor.text, cursor.rest())? else { return Err(cursor.error()) };
-    if insert.on.is_some() {
-        return Err(SqlError::unsupported("INSERT ... ON CONFLICT is not supported"));
-    }
-    if insert.returning.is_some() {
-        return Err(SqlError::unsupported("INSERT ... RETURNING is not supported"));
-    }
-    let table = match &insert.table {
-        ast::TableObject::TableName(name) => object_name(name)?,
-        _ => return Err(cursor.error()),
-    };
+    let ast::TableObject::TableName(name) = &insert.table else { return Err(cursor.error()) };
+    let table = object_name(name)?;
+    let returning = insert.returning.map(|items| change::written_into(name, items)).transpose()?;
     let columns =
         insert.columns.iter().map(|name| object_name(name).map(|name| name.name)).collect::<Result<_, _>>()?;
     let source = match insert.source {
         None => InsertSource::Defaults,
         Some(query) => insert_source(query),
     };
-    Ok(Statement::Insert(Insert { table, columns, source }.into()))
+    let conflict = match insert.on {
+        None => None,
+        Some(ast::OnInsert::OnConflict(conflict)) => {
+            let shown =
+                insert.table_alias.as_ref().map_or_else(|| table.name.clone(), |alias| identifier(&alias.alias));
+            Some(change::on_conflict(conflict, shown)?)
+        }
+        Some(_) => return Err(cursor.error()),
+    };
+    Ok(Statement::Insert(Insert { table, columns, source, conflict, returning }.into()))
 }
 
-/// Plain VALUES are kept as rows, for DEFAULT and for types that each column gives its untyped literals.
+/// The rows of an INSERT. Plain VALUES are kept as rows, because they may contain DEFAULT, and because their untyped
+/// literals get the types of the columns.
 fn insert_source(query: Box<ast::Query>) -> InsertSource {
     let plain =
         query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none();
@@ -249,19 +309,16 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         .iter()
         .take(4)
         .any(|token| matches!(&token.token, Token::Word(word) if word.value.eq_ignore_ascii_case("table")));
-    if !is_table {
-        let what = match cursor.rest().get(1).map(|token| &token.token) {
-            Some(Token::Word(word)) => word.value.to_ascii_uppercase(),
-            _ => return Err(cursor.error()),
-        };
-        let error = SqlError::unsupported(format!("CREATE {what} is not supported"));
-        return Err(match what.as_str() {
-            "INDEX" | "UNIQUE" => error.with_hint("Chunks are sorted by space key and time; leave the index out."),
-            "EXTENSION" => error.with_hint("TimescaleDB's functions are built in."),
-            _ => error,
-        });
+    if cursor.is_word_at(1, "extension") {
+        return create_extension(cursor);
     }
-    // sqlparser does not read dotted options.
+    if is_role_at(cursor, 1) {
+        return roles::create(cursor);
+    }
+    if !is_table {
+        return create_object(cursor);
+    }
+    // sqlparser cannot read options with a dot in their names.
     let dotted = cursor.rest().windows(2).any(|pair| {
         matches!(&pair[0].token, Token::Word(word) if ["tsdb", "timescaledb"].contains(&word.value.to_ascii_lowercase().as_str()))
             && pair[1].token == Token::Period
@@ -270,27 +327,108 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Err(SqlError::unsupported("CREATE TABLE ... WITH (tsdb....) is not supported")
             .with_hint("Create the table, then SELECT create_hypertable(...)."));
     }
-    match parse_sql(cursor.text, cursor.rest())? {
+    let (tokens, has_rows) = without_data(cursor.rest());
+    match parse_sql(cursor.text, tokens)? {
+        ast::Statement::CreateTable(table) if table.query.is_some() && !table.temporary => {
+            let columns = table.columns.iter().map(|column| identifier(&column.name)).collect();
+            let query = table.query.map(|query| *query).ok_or_else(|| cursor.error())?;
+            Ok(create_table_as(object_name(&table.name)?, columns, query, has_rows, table.if_not_exists))
+        }
         ast::Statement::CreateTable(table) => Ok(Statement::CreateTable(create_table(&table)?.into())),
         _ => Err(cursor.error()),
+    }
+}
+
+/// Removes WITH [NO] DATA from the end. Also returns whether the new table gets rows.
+fn without_data(tokens: &[TokenWithSpan]) -> (&[TokenWithSpan], bool) {
+    let ends = |words: &[&str]| {
+        let tail = tokens.len().checked_sub(words.len()).map(|start| &tokens[start..]);
+        let is_word = |(token, word): (&TokenWithSpan, &&str)| matches!(&token.token, Token::Word(found) if found.value.eq_ignore_ascii_case(word));
+        tail.is_some_and(|tail| tail.iter().zip(words).all(is_word))
+    };
+    if ends(&["with", "no", "data"]) {
+        return (&tokens[..tokens.len() - 3], false);
+    }
+    if ends(&["with", "data"]) { (&tokens[..tokens.len() - 2], true) } else { (tokens, true) }
+}
+
+fn create_table_as(
+    table: Name,
+    columns: Vec<String>,
+    query: ast::Query,
+    has_rows: bool,
+    if_not_exists: bool,
+) -> Statement {
+    Statement::CreateTableAs(CreateTableAs { table, columns, query: Arc::new(query), has_rows, if_not_exists }.into())
+}
+
+fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    if cursor.is_word_at(1, "sequence") {
+        return sequences::create_sequence(cursor);
+    }
+    let text = cursor.text;
+    let new = |name: &ast::ObjectName, kind, replaces, if_not_exists| {
+        let create = CreateObject { name: object_name(name)?, kind, replaces, if_not_exists };
+        Ok(Statement::CreateObject(create.into()))
+    };
+    match parse_sql(text, cursor.rest())? {
+        ast::Statement::CreateIndex(index) => Ok(Statement::ChangeTable(table_change::create_index(index)?.into())),
+        ast::Statement::CreateView(view) if view.materialized => {
+            Err(SqlError::unsupported("CREATE MATERIALIZED VIEW is not supported"))
+        }
+        ast::Statement::CreateView(view) if view.temporary => {
+            Err(SqlError::unsupported("CREATE TEMPORARY VIEW is not supported"))
+        }
+        ast::Statement::CreateView(view) => {
+            let columns = view.columns.iter().map(|column| identifier(&column.name)).collect();
+            let kind = NewObject::View { query: view.query.to_string(), columns };
+            new(&view.name, kind, view.or_replace, view.if_not_exists)
+        }
+        ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
+            let name = match &schema_name {
+                ast::SchemaName::Simple(name) | ast::SchemaName::NamedAuthorization(name, _) => name.clone(),
+                ast::SchemaName::UnnamedAuthorization(role) => ast::ObjectName::from(vec![role.clone()]),
+            };
+            new(&name, NewObject::Schema, false, if_not_exists)
+        }
+        _ => {
+            let what = cursor.rest().get(1).map(|token| token.token.to_string().to_ascii_uppercase());
+            Err(SqlError::unsupported(format!("CREATE {} is not supported", what.unwrap_or_default())))
+        }
+    }
+}
+
+/// Parses `DROP VIEW [IF EXISTS] a, b [CASCADE]` and similar statements.
+fn drop_objects(cursor: &mut Cursor, kind: Dropped) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let _ = cursor.eat_word("concurrently");
+    let if_exists = cursor.eat_words(&["if", "exists"]);
+    let names = names(cursor)?;
+    let cascade = cursor.eat_word("cascade");
+    let _ = cursor.eat_word("restrict");
+    cursor.expect_end()?;
+    Ok(Statement::DropObjects(DropObjects { kind, names, if_exists, cascade }.into()))
+}
+
+fn names(cursor: &mut Cursor) -> Result<Vec<Name>, SqlError> {
+    let mut names = Vec::new();
+    loop {
+        let (schema, name) = cursor.qualified()?;
+        names.push(Name { schema, name });
+        if !cursor.eat(&Token::Comma) {
+            return Ok(names);
+        }
     }
 }
 
 fn drop_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
     let if_exists = cursor.eat_words(&["if", "exists"]);
-    let mut names = Vec::new();
-    loop {
-        let (schema, name) = cursor.qualified()?;
-        names.push(Name { schema, name });
-        if !cursor.eat(&Token::Comma) {
-            break;
-        }
-    }
-    // Nothing depends on a table yet, so both mean the same.
-    let _ = cursor.eat_word("cascade") || cursor.eat_word("restrict");
+    let names = names(cursor)?;
+    let cascade = cursor.eat_word("cascade");
+    let _ = cursor.eat_word("restrict");
     cursor.expect_end()?;
-    Ok(Statement::DropTable { names, if_exists })
+    Ok(Statement::DropTable { names, if_exists, cascade })
 }
 
 fn transaction(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
@@ -309,8 +447,8 @@ fn transaction(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
                 return Err(SqlError::unsupported("two-phase commit is not supported"));
             }
             let _ = cursor.eat_word("work") || cursor.eat_word("transaction");
-            if cursor.is_word("to") {
-                return Err(SqlError::unsupported("SAVEPOINT is not supported"));
+            if matches!(word, "rollback" | "abort") && cursor.eat_word("to") {
+                return rollback_to(cursor);
             }
             let chain = if cursor.eat_word("and") {
                 let no = cursor.eat_word("no");
@@ -376,19 +514,12 @@ fn parameter(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
             cursor.expect_end()?;
             Ok(Statement::Reset { name })
         }
-        _ => {
-            let whole = ["all", "plans", "sequences", "temp", "temporary"].iter().find(|what| cursor.eat_word(what));
-            cursor.expect_end()?;
-            match whole {
-                Some(&"all") => Ok(Statement::DiscardAll),
-                Some(_) => Err(SqlError::unsupported("only DISCARD ALL is supported")),
-                None => Err(cursor.error()),
-            }
-        }
+        _ => discard(cursor),
     }
 }
 
-/// A parameter's name in small letters; the ones of several words by their real names.
+/// A parameter's name in lower case. Names of several words, such as TIME ZONE, are translated to the parameter's real
+/// name.
 fn parameter_name(cursor: &mut Cursor) -> Result<String, SqlError> {
     if cursor.eat_words(&["time", "zone"]) {
         return Ok("timezone".to_owned());
@@ -427,19 +558,32 @@ fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         cursor.expect_end()?;
         return Ok(Statement::Set { name: "client_encoding".to_owned(), value, local });
     }
-    if cursor.is_word("role")
-        || (cursor.is_word("session") && cursor.is_word_at(1, "authorization"))
-        || cursor.is_word("constraints")
-    {
-        return Err(SqlError::unsupported("SET of roles and constraints is not supported"));
+    if cursor.is_word("constraints") {
+        return Err(SqlError::unsupported("SET CONSTRAINTS is not supported"));
+    }
+    if cursor.is_word("role") && !cursor.is_word_at(1, "to") {
+        cursor.skip(1);
+        let value = set_value(cursor)?;
+        cursor.expect_end()?;
+        return Ok(Statement::Set { name: "role".to_owned(), value, local });
+    }
+    if cursor.eat_word("authorization") || cursor.eat_words(&["session", "authorization"]) {
+        let value = set_value(cursor)?;
+        cursor.expect_end()?;
+        return Ok(Statement::Set { name: "session_authorization".to_owned(), value, local });
     }
     let name = parameter_name(cursor)?;
+    let value = assigned_value(cursor)?;
+    cursor.expect_end()?;
+    Ok(Statement::Set { name, value, local })
+}
+
+/// `TO value` or `= value`.
+pub(super) fn assigned_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
     if !cursor.eat(&Token::Eq) {
         cursor.expect_word("to")?;
     }
-    let value = set_value(cursor)?;
-    cursor.expect_end()?;
-    Ok(Statement::Set { name, value, local })
+    set_value(cursor)
 }
 
 fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError> {
@@ -447,7 +591,7 @@ fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError
         SetValue::Default
     } else if cursor.eat_word("interval") {
         let text = cursor.string().ok_or_else(|| cursor.error())?;
-        // INTERVAL '-08:00' HOUR TO MINUTE
+        // `SET TIME ZONE INTERVAL '-08:00' HOUR TO MINUTE`: the words after the text are ignored.
         cursor.skip(cursor.rest().len());
         SetValue::Value(text)
     } else {
@@ -457,7 +601,7 @@ fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError
     Ok(Statement::Set { name: "timezone".to_owned(), value, local })
 }
 
-/// One value, or a list joined by commas as PostgreSQL keeps it.
+/// Parses a single value, or a list, which becomes one text with commas as in PostgreSQL.
 fn set_value(cursor: &mut Cursor) -> Result<SetValue, SqlError> {
     if cursor.is_word("default") {
         cursor.skip(1);
@@ -697,14 +841,10 @@ mod tests {
     #[test]
     fn what_is_not_supported_is_named() {
         let check = |sql: &str, message: &str| assert_eq!(refusal(sql), ("0A000".to_owned(), message.to_owned()));
-        check("UPDATE t SET a = 1", "UPDATE is not supported");
-        check("CREATE INDEX ON t (a)", "CREATE INDEX is not supported");
-        check("ALTER TABLE t ADD COLUMN b int", "ALTER TABLE is not supported");
-        check("SAVEPOINT s", "SAVEPOINT is not supported");
-        check("ROLLBACK TO SAVEPOINT s", "SAVEPOINT is not supported");
-        check("CREATE TABLE t (a int PRIMARY KEY)", "PRIMARY KEY constraints are not supported yet");
-        check("CREATE TABLE t (a serial)", "type serial is not supported");
-        check("INSERT INTO t VALUES (1) ON CONFLICT DO NOTHING", "INSERT ... ON CONFLICT is not supported");
+        check("MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE", "MERGE is not supported");
+        check("CREATE MATERIALIZED VIEW v AS SELECT 1", "CREATE MATERIALIZED VIEW is not supported");
+        check("CREATE TEMP TABLE t (a int)", "CREATE TEMPORARY TABLE is not supported");
+        check("ALTER TABLE t DISABLE TRIGGER a", "ALTER TABLE ... DISABLE TRIGGER a is not supported");
         assert_eq!(refusal("CREATE TABLE t (a geometry)").0, "42704");
     }
 

@@ -1,23 +1,26 @@
-//! From a query's tree to a logical plan, by one statement's environment and view of the catalog.
+//! Plans a query: from its syntax tree to a logical plan, for one statement's environment and view of the catalog.
 
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BTreeMap, HashMap};
 use std::sync::{Arc, LazyLock, Mutex, PoisonError};
 
-use arrow::datatypes::{DataType, FieldRef, SchemaRef};
-use datafusion::catalog::TableProvider;
+use arrow::array::RecordBatch;
+use arrow::datatypes::{DataType, FieldRef, Schema, SchemaRef};
 use datafusion::catalog::cte_worktable::CteWorkTable;
+use datafusion::catalog::{MemTable, TableProvider};
 use datafusion::common::config::ConfigOptions;
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ParamValues, Result, ScalarValue, TableReference, plan_err};
-use datafusion::datasource::provider_as_source;
+use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::execution::SessionState;
 use datafusion::execution::SessionStateDefaults;
+use datafusion::execution::context::QueryPlanner;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::session_state::SessionStateBuilder;
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
-    AggregateUDF, EmptyRelation, Expr, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF, TableSource,
-    Volatility, WindowUDF, lit,
+    AggregateUDF, EmptyRelation, Expr, ExprSchemable, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF,
+    TableSource, Volatility, WindowUDF, lit,
 };
 use datafusion::optimizer::analyzer::resolve_grouping_function::ResolveGroupingFunction;
 use datafusion::optimizer::analyzer::type_coercion::TypeCoercion;
@@ -26,21 +29,41 @@ use datafusion::optimizer::{Analyzer, AnalyzerRule};
 use datafusion::prelude::SessionConfig;
 use datafusion::sql::planner::{NullOrdering, ParserOptions, PlannerContext, SqlToRel};
 use datafusion::sql::sqlparser::ast;
+use meridian_hyperfunctions::scalar_function;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::object::View;
 use meridian_proto::types::SQL_TYPE_KEY;
 
+use super::catalog_types::CatalogType;
 use super::comparisons::Comparisons;
+use super::decorrelate::Decorrelate;
 use super::environment::Environment;
 use super::errors::external;
 use super::floats::Floats;
+use super::from;
+use super::functions::advisory;
 use super::functions::coalesce::coalesce;
-use super::functions::series::generate_series;
+use super::functions::expand_array::expand_array;
+use super::functions::like_escape::like_escape;
+use super::functions::or_empty::or_empty;
+use super::functions::record;
+use super::functions::series::{argument_types, generate_series};
+use super::functions::series_list::series_list;
 use super::functions::session::{self, Clock};
+use super::functions::untyped;
+use super::gap_filling::{GapFilling, bound_parameters};
+use super::group_conditions::optimizer_rules;
 use super::guards::guard_plan;
 use super::holes::{HoleTypes, Opening};
-use super::names::shown;
+use super::identifiers::{Identifiers, Objects, write_out};
+use super::lateral_sets::LateralSets;
+use super::missing::unknown_function;
+use super::names::{HIDDEN, shown};
+use super::numeric_plans::Numerics;
+use super::numerics::narrow_value;
 use super::operators::{Operators, Types};
+use super::parse::parse_query_text;
 use super::recursion::RecursiveTerms;
 use super::rewrite::{rewrite_expression, rewrite_query};
 use super::semantics::Semantics;
@@ -52,27 +75,47 @@ use super::values::unify_values;
 use crate::error::SqlError;
 use crate::outcome::OutputColumn;
 
-/// Partitions that a gateway works on at the same time per query.
+/// Number of partitions in which a gateway executes a query in parallel.
 const PARTITIONS: usize = 2;
 pub(crate) const BATCH_ROWS: usize = 8192;
 
-/// Tables that a statement can name.
+/// Looks up tables and functions for a statement.
 pub(crate) trait Relations: Send + Sync {
+    /// Fails with 42501 if the statement's role may not read the relation.
+    fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError>;
+
+    /// The relations as the owner of a view may read them.
+    fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>>;
+
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>>;
 
-    /// A function about tables and chunks.
+    fn view(&self, schema: Option<&str>, name: &str) -> Option<View>;
+
+    /// A function about tables or chunks.
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>>;
 
-    /// Type of a hypertable's time column.
+    /// The rows of a catalog function without arguments.
+    fn table_function(&self, name: &str) -> Option<Arc<dyn TableProvider>>;
+
+    /// The objects by whose names `regclass` and similar types are read and written.
+    fn objects(&self) -> Arc<dyn Objects>;
+
+    /// The type of a hypertable's time column.
     fn time_type(&self, relation: &str) -> Result<SqlType, SqlError>;
 
-    /// The rows of a set-returning function; made when they are read.
+    /// The result of a set-returning function, computed when it is read.
     fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError>;
 }
 
-/// Functions that plans call and statements do not: ours for casts and operators, and DataFusion's for types that clients
-/// cannot read.
-const HIDDEN_FUNCTIONS: [&str; 44] = [
+/// Functions that only plans may call. These are our functions behind casts and operators, and DataFusion's functions
+/// for types that clients cannot read.
+const HIDDEN_FUNCTIONS: [&str; 74] = [
+    "array_contains",
+    "array_overlaps",
+    "array_places",
+    "array_range",
+    "array_subscript",
+    "array_subscripts",
     "array_zip",
     "arrays_zip",
     "arrow_cast",
@@ -87,23 +130,47 @@ const HIDDEN_FUNCTIONS: [&str; 44] = [
     "date_to_timestamp",
     "datepart",
     "datetrunc",
+    "double_of",
     "double_to_real",
     "file_row_index",
     "from_unixtime",
     "get_field",
     "input_file_name",
     "interval_add",
+    "interval_divide",
     "interval_multiply",
     "interval_order",
     "interval_subtract",
+    "json_element_texts",
+    "json_elements",
+    "json_get",
+    "json_get_text",
+    "json_keys",
+    "json_value_texts",
+    "json_values",
+    "jsonb_object_of",
+    "jsonb_order",
     "list_zip",
     "named_struct",
+    "numeric_absolute",
+    "numeric_add",
     "numeric_divide",
+    "numeric_key",
+    "numeric_keys",
+    "numeric_modulo",
+    "numeric_multiply",
+    "numeric_negate",
+    "numeric_subtract",
     "numeric_to_double",
+    "numeric_value",
     "pad_char",
+    "regexp_all_matches",
     "round_half_even",
     "round_time",
     "row",
+    "stats_stddev",
+    "stats_sum",
+    "stats_variance",
     "struct",
     "text_concat",
     "time_add",
@@ -119,28 +186,35 @@ const HIDDEN_FUNCTIONS: [&str; 44] = [
     "with_metadata",
 ];
 
-/// Functions of DataFusion's own, unknown to PostgreSQL, that make arrays as large as a number says.
+/// Functions of DataFusion that PostgreSQL does not have, removed because a single number makes them build arrays of
+/// any size.
 const UNBOUNDED: [&str; 4] = ["array_repeat", "array_resize", "generate_series", "range"];
 
-/// Aggregates of DataFusion's that PostgreSQL does not have, under second names of others.
+/// Second names of DataFusion's aggregates that PostgreSQL does not have.
 const HIDDEN_AGGREGATES: [&str; 1] = ["mean"];
 
-/// What all statements share: functions, options, rules.
-pub(crate) fn base_state(runtime: Arc<RuntimeEnv>) -> SessionState {
+/// The state that all statements share: functions, options and rules. `planner` makes physical plans.
+pub(crate) fn base_state(runtime: Arc<RuntimeEnv>, planner: Arc<dyn QueryPlanner + Send + Sync>) -> SessionState {
     let mut scalar = SessionStateDefaults::default_scalar_functions();
     scalar.retain(|function| !UNBOUNDED.contains(&function.name()));
     scalar.extend(meridian_hyperfunctions::scalar_functions());
     scalar.push(Arc::new(coalesce()));
+    scalar.push(Arc::new(or_empty()));
+    scalar.push(Arc::new(expand_array()));
+    scalar.push(Arc::new(like_escape()));
+    scalar.push(Arc::new(series_list()));
     let mut aggregate = SessionStateDefaults::default_aggregate_functions();
     aggregate.extend(meridian_hyperfunctions::aggregate_functions());
     SessionStateBuilder::new()
         .with_config(config())
         .with_runtime_env(runtime)
+        .with_query_planner(planner)
         .with_scalar_functions(scalar)
         .with_higher_order_functions(SessionStateDefaults::default_higher_order_functions())
         .with_aggregate_functions(aggregate)
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
+        .with_optimizer_rules(optimizer_rules())
         .build()
 }
 
@@ -154,11 +228,11 @@ fn config() -> SessionConfig {
     options.sql_parser.parse_float_as_decimal = true;
     options.sql_parser.map_string_types_to_utf8view = false;
     options.sql_parser.default_null_ordering = "nulls_max".to_owned();
-    // Every timestamptz array is in UTC; the session's zone is where it is read and written.
-    options.execution.time_zone = Some("UTC".to_owned());
-    // The check compares field metadata too, which a union of a column with a constant does not keep.
+    // Every timestamptz array is in UTC. The session's time zone matters only where values are read or written as text.
+    options.execution.time_zone = "UTC".parse().ok();
+    // The check also compares field metadata, which a UNION of a column with a constant loses.
     options.execution.skip_physical_aggregate_schema_check = true;
-    // Fragments travel as bytes: what is known only while the query runs cannot be in them.
+    // Dynamic filters get their values only while the query runs. Fragments are sent to shards as bytes before that.
     options.optimizer.enable_dynamic_filter_pushdown = false;
     options.optimizer.enable_topk_dynamic_filter_pushdown = false;
     options.optimizer.enable_join_dynamic_filter_pushdown = false;
@@ -167,18 +241,20 @@ fn config() -> SessionConfig {
     config
 }
 
-/// One statement while it is planned.
+/// The planner of one statement.
 pub(crate) struct Planning<'a> {
     base: &'a SessionState,
     environment: Arc<Environment>,
     relations: &'a dyn Relations,
     planners: Vec<Arc<dyn ExprPlanner>>,
-    /// Of the parameters; `None` while the statement is only described.
+    /// Values of the parameters; `None` while the statement is only described.
     values: Option<&'a [ScalarValue]>,
-    /// The query is planned with holes, to be kept. Then nothing in its plan may come from this statement alone.
+    /// The holes, if the plan is to be cached. Then the plan must not contain anything that is valid for this statement
+    /// only.
     opening: Option<&'a Opening<'a>>,
-    /// Numbers of the parameters that are arguments of set-returning functions, which the plan does not show.
-    arguments: Mutex<BTreeSet<usize>>,
+    /// Numbers of the parameters that are arguments of set-returning functions, with their types where the function
+    /// determines them. Those parameters do not appear in the plan.
+    arguments: Mutex<BTreeMap<usize, Option<SqlType>>>,
 }
 
 impl<'a> Planning<'a> {
@@ -190,26 +266,27 @@ impl<'a> Planning<'a> {
         Self { base, environment, relations, planners, values: None, opening: None, arguments: Mutex::default() }
     }
 
-    /// For a statement that is to run with these parameters.
+    /// Sets the parameters for a statement that is to be executed.
     pub(crate) fn with_parameters(mut self, values: &'a [ScalarValue]) -> Self {
         self.values = Some(values);
         self
     }
 
-    /// For a query with holes, whose tree has `parameters` placeholders of its own.
+    /// Plans a query with holes. Its tree has `parameters` placeholders of the client; all further ones are replaced
+    /// constants.
     pub(crate) fn with_holes(mut self, opening: &'a Opening<'a>, parameters: usize) -> Self {
         self.opening = Some(opening);
-        // It tells the types that the operators look at.
+        // First, since it sets types on which the other planners depend.
         self.planners.insert(0, Arc::new(HoleTypes { parameters }));
         self
     }
 
-    /// The value of `$1`; `None` while there are none.
+    /// The value of a parameter such as `$1`; `None` while the statement is only described.
     pub(super) fn value_of(&self, id: &str) -> Result<Option<ScalarValue>, SqlError> {
         let missing = || SqlError::new("42P02", format!("there is no parameter {id}"));
         let number: usize = id.strip_prefix('$').and_then(|digits| digits.parse().ok()).ok_or_else(missing)?;
         let Some(values) = self.values else {
-            self.arguments.lock().unwrap_or_else(PoisonError::into_inner).insert(number);
+            self.arguments.lock().unwrap_or_else(PoisonError::into_inner).entry(number).or_default();
             return Ok(None);
         };
         number.checked_sub(1).and_then(|index| values.get(index)).cloned().map(Some).ok_or_else(missing)
@@ -242,9 +319,14 @@ impl<'a> Planning<'a> {
         }
     }
 
-    /// The plan of a query, before any rule. `types`: of the parameters, as far as known.
+    /// Plans a query, without analyzer rules. `types` are the types of the parameters, as far as they are known.
     pub(crate) fn query(&self, query: &ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan, SqlError> {
-        let mut query = rewrite_query(query)?;
+        let columns_of = |query: &ast::Query| -> Option<Vec<String>> {
+            let plan = self.query(query, types).ok()?;
+            Some(plan.schema().fields().iter().map(|field| field.name().clone()).collect())
+        };
+        let settled = from::settle(query, &columns_of)?;
+        let mut query = rewrite_query(settled.as_ref().unwrap_or(query))?;
         let planner = SqlToRel::new_with_options(self, Self::options());
         let cell = |expr: &ast::Expr| {
             planner.sql_to_expr(expr.clone(), &DFSchema::empty(), &mut Self::planner_context(types)).ok()
@@ -255,7 +337,7 @@ impl<'a> Planning<'a> {
         Ok(planner.sql_statement_to_plan_with_context(statement, &mut context)?)
     }
 
-    /// An expression that may name the columns of `schema`.
+    /// Plans an expression over the columns of `schema`.
     pub(crate) fn expression(
         &self,
         expr: &ast::Expr,
@@ -267,17 +349,28 @@ impl<'a> Planning<'a> {
         Ok(planner.sql_to_expr(expr, schema, &mut Self::planner_context(types))?)
     }
 
-    /// Types coerced, PostgreSQL's semantics put in.
+    /// Coerces types, and gives the plan PostgreSQL's semantics.
     pub(crate) fn analyze(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
+        let objects = self.relations.objects();
+        let plan = self.analyzed(plan, &objects)?;
+        Ok(write_out(plan, &objects)?)
+    }
+
+    fn analyzed(&self, plan: LogicalPlan, objects: &Arc<dyn Objects>) -> Result<LogicalPlan, SqlError> {
         let rules: Vec<Arc<dyn AnalyzerRule + Send + Sync>> = vec![
             Arc::new(ResolveGroupingFunction::new()),
+            Arc::new(Identifiers(Arc::clone(objects))),
+            Arc::new(LateralSets),
             Arc::new(Untyped(Arc::clone(&self.environment))),
             Arc::new(Comparisons),
+            Arc::new(Numerics),
             Arc::new(Floats),
             Arc::new(TypeCoercion::new()),
+            Arc::new(GapFilling),
             Arc::new(Semantics(Arc::clone(&self.environment))),
             Arc::new(RecursiveTerms),
             Arc::new(SingleRows),
+            Arc::new(Decorrelate),
         ];
         let analyzer = Analyzer::with_rules(rules);
         Ok(analyzer.execute_and_check(plan, self.base.config_options(), |_, _| {})?)
@@ -287,64 +380,182 @@ impl<'a> Planning<'a> {
         Ok(guard_plan(self.base.optimizer().optimize(plan, self.base, |_, _| {})?)?)
     }
 
-    /// An expression without columns, its types coerced.
+    /// Coerces the types of an expression without columns.
     pub(crate) fn coerced(&self, expr: Expr) -> Result<Expr, SqlError> {
-        let plan = self.analyze(one_row(vec![expr.alias("value")])?)?;
+        let plan = self.analyzed(one_row(vec![expr.alias("value")])?, &self.relations.objects())?;
         let expr = plan.expressions().into_iter().next();
         expr.map(Expr::unalias).ok_or_else(|| SqlError::new("XX000", "an expression was lost"))
     }
 
-    /// What an expression without columns comes to.
+    /// The query of a view, as a table.
+    fn view_source(&self, view: &View, name: &TableReference) -> Result<Arc<dyn TableSource>, SqlError> {
+        if self.opening.is_some() {
+            return Err(SqlError::unsupported("a view may stand for another query when the plan is used again"));
+        }
+        let query = parse_query_text(&view.query)?;
+        let plan = match self.relations.of_owner(name.schema(), name.table()) {
+            Some(relations) => {
+                Planning::new(self.base, Arc::clone(&self.environment), relations.as_ref()).query(&query, &[])?
+            }
+            None => self.query(&query, &[])?,
+        };
+        let named = plan.schema().columns().into_iter().zip(&view.columns);
+        let named: Vec<Expr> = named.map(|(column, name)| Expr::Column(column).alias(name)).collect();
+        let plan = LogicalPlanBuilder::from(plan).project(named)?.build()?;
+        Ok(provider_as_source(Arc::new(ViewTable::new(plan, None))))
+    }
+
+    /// Plans a condition on single rows of `schema`. `place` names the condition in errors.
+    pub(crate) fn condition(
+        &self,
+        condition: &ast::Expr,
+        schema: &Arc<DFSchema>,
+        place: &str,
+    ) -> Result<Expr, SqlError> {
+        let condition = self.expression(condition, schema, &[])?;
+        check_row_condition(&condition, place)?;
+        let rows = EmptyRelation { produce_one_row: false, schema: Arc::clone(schema) };
+        let plan = LogicalPlanBuilder::from(LogicalPlan::EmptyRelation(rows)).filter(condition)?.build()?;
+        match guard_plan(self.analyze(plan)?)? {
+            LogicalPlan::Filter(filter) => Ok(filter.predicate),
+            _ => Err(SqlError::new("XX000", "a condition was lost")),
+        }
+    }
+
+    /// Plans the value of a generated column over rows of `schema`. `assigned` adds the cast to the column's type.
+    pub(crate) fn value(
+        &self,
+        expr: &ast::Expr,
+        schema: &Arc<DFSchema>,
+        assigned: impl FnOnce(Expr) -> Result<Expr, SqlError>,
+    ) -> Result<Expr, SqlError> {
+        let value = assigned(self.expression(expr, schema, &[])?)?;
+        check_row_condition(&value, "column generation expression")?;
+        let rows = EmptyRelation { produce_one_row: false, schema: Arc::clone(schema) };
+        let plan = LogicalPlanBuilder::from(LogicalPlan::EmptyRelation(rows)).project([value.alias("value")])?;
+        let value = guard_plan(self.analyze(plan.build()?)?)?.expressions().into_iter().next();
+        value.map(Expr::unalias).ok_or_else(|| SqlError::new("XX000", "an expression was lost"))
+    }
+
+    /// Evaluates an expression without columns.
     pub(super) fn constant(&self, expr: Expr) -> Result<ScalarValue, SqlError> {
         match self.simplify(self.coerced(expr)?)? {
+            Expr::Literal(value @ ScalarValue::LargeBinary(_), _) => Ok(narrow_value(&value).unwrap_or(value)),
             Expr::Literal(value, _) => Ok(value),
             other => Err(SqlError::unsupported(format!("argument {other} must be a constant"))),
         }
     }
 
-    /// Types of all parameters of a plan, in order: those known, those inferred, text for the rest.
+    /// Replaces parameters in the arguments of a series by their values. While the statement is only described, the
+    /// values are NULL, and the types of the parameters are noted.
+    fn with_series_values(&self, args: Vec<Expr>) -> Result<Vec<Expr>> {
+        let types = argument_types(&args);
+        let mut valued = Vec::with_capacity(args.len());
+        for (index, arg) in args.into_iter().enumerate() {
+            let wanted = types.as_ref().map(|(column, step)| if index == 2 { step } else { column });
+            if let (Expr::Placeholder(placeholder), Some(wanted)) = (&arg, wanted) {
+                self.tell_argument(&placeholder.id, wanted);
+            }
+            let value = self.with_values(arg).map_err(external)?;
+            let null = || ScalarValue::try_from(&wanted.map_or(DataType::Null, SqlType::arrow));
+            valued.push(match value {
+                Some(value) => value,
+                None => Expr::Literal(null()?, None),
+            });
+        }
+        Ok(valued)
+    }
+
+    fn tell_argument(&self, id: &str, sql_type: &SqlType) {
+        if let Some(number) = id.strip_prefix('$').and_then(|digits| digits.parse().ok()) {
+            let mut arguments = self.arguments.lock().unwrap_or_else(PoisonError::into_inner);
+            arguments.insert(number, Some(sql_type.clone()));
+        }
+    }
+
+    /// Evaluates a scalar function in FROM, as a table with one row.
+    fn value_in_from(&self, name: &str, args: Vec<Expr>) -> Result<Arc<dyn TableProvider>> {
+        let missing = || external(unknown_function(name));
+        let call = self.get_function_meta(name).ok_or_else(missing)?.call(args);
+        let (_, field) = call.to_field(&DFSchema::empty())?;
+        let value = self.constant(call).map_err(external)?;
+        let field = Arc::unwrap_or_clone(field).with_name(name).with_nullable(true).with_data_type(value.data_type());
+        let schema = Arc::new(Schema::new(vec![field]));
+        let row = RecordBatch::try_new(Arc::clone(&schema), vec![value.to_array()?])?;
+        Ok(Arc::new(MemTable::try_new(schema, vec![vec![row]])?))
+    }
+
+    /// Types of all parameters of a plan, in order: the known type, else the inferred one, else text.
     pub(crate) fn parameter_types(
         &self,
         plan: &LogicalPlan,
         known: &[Option<SqlType>],
     ) -> Result<Vec<SqlType>, SqlError> {
         let mut types = parameter_types(plan, known)?;
-        let highest = self.arguments.lock().unwrap_or_else(PoisonError::into_inner).last().copied().unwrap_or(0);
+        let arguments = self.arguments.lock().unwrap_or_else(PoisonError::into_inner);
+        let highest = arguments.keys().last().copied().unwrap_or(0);
         if types.len() < highest {
             types.resize(highest, SqlType::Text);
+        }
+        for (number, told) in arguments.iter() {
+            let index = number.saturating_sub(1);
+            if let (Some(told), None) = (told, known.get(index).cloned().flatten()) {
+                types[index] = told.clone();
+            }
         }
         Ok(types)
     }
 
-    /// A constant's value, as column of `wanted`.
+    /// Simplifies an expression. One without columns and volatile functions becomes a literal.
     pub(crate) fn simplify(&self, expr: Expr) -> Result<Expr> {
         let context = SimplifyContext::builder().with_config_options(Arc::clone(self.base.config_options())).build();
         ExprSimplifier::new(context).simplify(expr)
     }
 }
 
-/// One row of these expressions.
+/// Refuses subqueries, aggregates and window functions in a condition on single rows.
+pub(crate) fn check_row_condition(condition: &Expr, place: &str) -> Result<(), SqlError> {
+    let refusal = |expr: &Expr| match expr {
+        Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => {
+            Some(("0A000", format!("cannot use subquery in {place}")))
+        }
+        Expr::AggregateFunction(_) => Some(("42803", format!("aggregate functions are not allowed in {place}s"))),
+        Expr::WindowFunction(_) => Some(("42P20", format!("window functions are not allowed in {place}s"))),
+        _ => None,
+    };
+    let mut found = None;
+    condition.apply(|expr| {
+        found = refusal(expr);
+        Ok(if found.is_some() { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
+    })?;
+    found.map_or(Ok(()), |(sqlstate, message)| Err(SqlError::new(sqlstate, message)))
+}
+
+/// A plan for a single row with these expressions.
 pub(crate) fn one_row(exprs: Vec<Expr>) -> Result<LogicalPlan, SqlError> {
     let empty = EmptyRelation { produce_one_row: true, schema: Arc::new(DFSchema::empty()) };
     Ok(LogicalPlanBuilder::from(LogicalPlan::EmptyRelation(empty)).project(exprs)?.build()?)
 }
 
-/// Types of all parameters that a plan shows.
+/// Types of all parameters that appear in a plan.
 pub(crate) fn parameter_types(plan: &LogicalPlan, known: &[Option<SqlType>]) -> Result<Vec<SqlType>, SqlError> {
-    let inferred: HashMap<String, Option<FieldRef>> = plan.get_parameter_fields()?;
+    let mut inferred: HashMap<String, Option<FieldRef>> = plan.get_parameter_fields()?;
+    for (parameter, sql_type) in bound_parameters(plan)? {
+        inferred.entry(parameter).or_default().get_or_insert_with(|| Arc::new(sql_type.field("bound", true)));
+    }
     let number = |name: &String| name.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok());
     let highest = inferred.keys().filter_map(number).max().unwrap_or(0);
     let of = |index: usize| {
         let said = known.get(index).cloned().flatten();
         let found = || inferred.get(&format!("${}", index + 1)).cloned().flatten().and_then(|f| SqlType::of_field(&f));
         let sql_type = said.or_else(found).unwrap_or(SqlType::Text);
-        // A parameter's digits are the client's.
+        // A client may send a numeric of any precision.
         if matches!(sql_type, SqlType::Numeric(_)) { SqlType::Numeric(None) } else { sql_type }
     };
     Ok((0..highest.max(known.len())).map(of).collect())
 }
 
-/// The plan with its parameters' values.
+/// Replaces the parameters of a plan by their values.
 pub(crate) fn bind(plan: LogicalPlan, values: &[ScalarValue]) -> Result<LogicalPlan, SqlError> {
     if values.is_empty() {
         return Ok(plan);
@@ -353,7 +564,7 @@ pub(crate) fn bind(plan: LogicalPlan, values: &[ScalarValue]) -> Result<LogicalP
     Ok(plan.replace_params_with_values(&values)?)
 }
 
-/// Columns as clients see them.
+/// The output columns of a plan, with the names and types that clients see.
 pub(crate) fn output_columns(plan: &LogicalPlan) -> Result<Vec<OutputColumn>, SqlError> {
     let column = |field: &FieldRef| {
         let sql_type = SqlType::of_field(field).ok_or_else(|| {
@@ -361,10 +572,7 @@ pub(crate) fn output_columns(plan: &LogicalPlan) -> Result<Vec<OutputColumn>, Sq
             SqlError::unsupported(message).with_detail(format!("Its type is {}.", field.data_type()))
         })?;
         let sql_type = match sql_type {
-            SqlType::Numeric(Some(limits)) if limits == meridian_proto::types::NUMERIC_UNLIMITED => {
-                SqlType::Numeric(None)
-            }
-            // DataFusion nests arrays; PostgreSQL has dimensions.
+            // DataFusion nests arrays, whereas PostgreSQL's arrays have dimensions.
             SqlType::Array(element) if matches!(*element, SqlType::Array(_)) => {
                 return Err(SqlError::unsupported("arrays of several dimensions are not supported"));
             }
@@ -377,7 +585,9 @@ pub(crate) fn output_columns(plan: &LogicalPlan) -> Result<Vec<OutputColumn>, Sq
             None if is_numeric && !is_declared => -1,
             None => sql_type.typmod(),
         };
-        Ok(OutputColumn { name: shown(field.name()).to_owned(), sql_type, typmod, table_oid: 0, attnum: 0 })
+        let catalog_type = CatalogType::of_field(field);
+        let name = shown(field.name()).to_owned();
+        Ok(OutputColumn { name, sql_type, catalog_type, typmod, table_oid: 0, attnum: 0 })
     };
     plan.schema().fields().iter().map(column).collect()
 }
@@ -395,6 +605,10 @@ impl Name {
 
 impl ContextProvider for Planning<'_> {
     fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn TableSource>> {
+        self.relations.may_read(name.schema(), name.table()).map_err(external)?;
+        if let Some(view) = self.relations.view(name.schema(), name.table()) {
+            return self.view_source(&view, &name).map_err(external);
+        }
         let provider = self.relations.find(name.schema(), name.table());
         let provider = provider.ok_or_else(|| external(no_such_table(name.schema(), name.table())))?;
         Ok(provider_as_source(provider))
@@ -410,15 +624,18 @@ impl ContextProvider for Planning<'_> {
         }
         if name == "generate_series" {
             let format = Arc::clone(&self.environment.format);
+            let args = self.with_series_values(args)?;
             return Ok(provider_as_source(generate_series(args, &format, |arg| self.constant(arg).map_err(external))?));
         }
+        if let Some(rows) = self.relations.table_function(name).filter(|_| args.is_empty()) {
+            return Ok(provider_as_source(rows));
+        }
         let Some(function) = self.base.table_functions().get(name) else {
-            let message = format!("function {name} does not exist");
-            return Err(external(SqlError::new("42883", message)));
+            return self.value_in_from(name, args).map(provider_as_source);
         };
         let value = |arg: Expr| -> Result<Expr> {
             Ok(match self.constant(arg).map_err(external)? {
-                // Those functions know one integer type.
+                // DataFusion's table functions accept bigint as their only integer type.
                 ScalarValue::Int32(value) => lit(ScalarValue::Int64(value.map(Into::into))),
                 value => lit(value),
             })
@@ -441,21 +658,27 @@ impl ContextProvider for Planning<'_> {
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
+        if let Some(name) = name.strip_prefix(HIDDEN)
+            && let Some(function) = untyped::find(name).or_else(|| record::find(name)).or_else(|| scalar_function(name))
+        {
+            return Some(function);
+        }
         if HIDDEN_FUNCTIONS.contains(&name) {
             return None;
         }
         if let Some(opening) = self.opening
             && session::is_known(name)
         {
-            // What else the session tells would stay in the plan.
+            // Only clocks have holes. The values of other session functions would become part of the cached plan.
             return Clock::find(name).map(|clock| opening.clock(clock));
         }
         if self.opening.is_some() {
-            // One that tells the time of a statement that began long ago.
+            // Stable functions may return the start time of a statement, which a cached plan would repeat later.
             let function = self.base.scalar_functions().get(name);
             return function.filter(|function| function.signature().volatility != Volatility::Stable).cloned();
         }
         session::find(name, &self.environment)
+            .or_else(|| advisory::find(name, &self.environment))
             .or_else(|| self.relations.function(name, &self.environment))
             .or_else(|| self.base.scalar_functions().get(name).cloned())
     }
@@ -483,8 +706,8 @@ impl ContextProvider for Planning<'_> {
         self.base.config_options()
     }
 
-    // Suggestions for misspelt functions are not told: DataFusion's list is not PostgreSQL's. Without any name at all
-    // it reports an internal error instead of the function that is missing.
+    // Names that DataFusion suggests for misspelt functions. Its real list contains functions that PostgreSQL does not
+    // have. An empty list would make it report an internal error instead of the missing function.
     fn udf_names(&self) -> Vec<String> {
         vec!["?".to_owned()]
     }

@@ -1,5 +1,6 @@
-//! WITH RECURSIVE: both terms give columns of the same types. DataFusion compares their fields with all that is noted on
-//! them, which `n` and `n + 1` do not share; here both get fields that say the non-recursive term's SQL types.
+//! WITH RECURSIVE: both terms must have columns of the same types. DataFusion also compares the metadata of their
+//! fields, which differs between `n` and `n + 1`. Here the fields of both terms get the SQL types of the non-recursive
+//! term.
 
 use std::sync::Arc;
 
@@ -23,21 +24,22 @@ impl AnalyzerRule for RecursiveTerms {
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
         let rewritten = plan.transform_up_with_subqueries(|plan| match plan {
             LogicalPlan::RecursiveQuery(query) => Ok(Transformed::yes(same_fields(query)?)),
-            // What reads a changed plan knows its fields.
+            // Nodes above a changed one must see its new fields.
             plan => Transformed::no(plan).map_data(LogicalPlan::recompute_schema),
         });
         rewritten.data()
     }
 }
 
-fn same_fields(query: RecursiveQuery) -> Result<LogicalPlan> {
+/// The query with the same fields in both terms.
+pub(super) fn same_fields(query: RecursiveQuery) -> Result<LogicalPlan> {
     let schema = Arc::clone(query.static_term.schema());
     let of_term = |term: &Arc<LogicalPlan>| -> Result<Arc<LogicalPlan>> {
         let column = |index: usize| {
             let (declared, name) = (schema.field(index), schema.field(index).name());
             let (qualifier, field) = term.schema().qualified_field(index);
             let column = Expr::Column(Column::from((qualifier, field)));
-            // DataFusion cast the recursive term to the other's types when it planned it.
+            // DataFusion has already cast the recursive term to the types of the non-recursive one.
             match SqlType::of_field(declared).filter(|sql_type| sql_type.arrow() == *field.data_type()) {
                 Some(sql_type) => typed(column, sql_type).alias(name),
                 None => column.alias(name),

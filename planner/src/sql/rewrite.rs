@@ -1,10 +1,19 @@
-//! What is changed in a query's tree before DataFusion plans it: where both read the same text differently, the text is
-//! put so that DataFusion reads what PostgreSQL means.
+//! Rewrites a query's syntax tree before DataFusion plans it. Where PostgreSQL and DataFusion interpret the same text
+//! differently, the tree is changed so that DataFusion does what PostgreSQL would.
 
+mod array_query;
 mod calls;
 mod distinct_on;
+mod gaps;
+mod gathered;
 mod nesting;
+mod ordered_texts;
 mod rows;
+mod sets;
+mod sorted_names;
+mod table_oid;
+mod values;
+mod whole_rows;
 
 use std::ops::ControlFlow;
 
@@ -14,20 +23,28 @@ use datafusion::sql::sqlparser::ast::{
     VisitMut, VisitorMut, WindowFrame, WindowFrameBound, WindowType,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
-use meridian_proto::types::NUMERIC_UNLIMITED;
+use meridian_proto::types::NUMERIC_DIGITS_MAX;
 
 use super::calls::{Callable, Shape, function_name};
+use super::functions::like_escape::LIKE_ESCAPE;
 use super::names::{HIDDEN, name_columns, name_select};
-use super::parse::parse_query_text;
+use super::parse::{parse_expression, parse_query_text};
 use super::similar::similar_to_regex;
 use super::types::modifier;
 use crate::error::SqlError;
 
-/// Begins the name of the operator that stands for ANY of an array, and for ALL.
+/// Prefixes of the names of our operators for ANY and ALL of an array.
 const ANY: &str = "any ";
 const ALL: &str = "all ";
 
-/// The comparison in the name of such an operator, and whether it is ALL. `None`: another operator.
+/// Names of our operators for IS [NOT] DISTINCT FROM.
+pub(super) const IS_DISTINCT: &str = "is distinct";
+pub(super) const IS_NOT_DISTINCT: &str = "is not distinct";
+/// Names of our operators for a minus and a plus sign before anything but a number.
+pub(super) const NEGATE: &str = "negate";
+pub(super) const AFFIRM: &str = "affirm";
+
+/// The comparison in the name of an operator for ANY or ALL, and whether it is ALL. `None` for other operators.
 pub(super) fn parse_quantified(operator: &str) -> Option<(&str, bool)> {
     let any = operator.strip_prefix(ANY).map(|symbol| (symbol, false));
     any.or_else(|| operator.strip_prefix(ALL).map(|symbol| (symbol, true)))
@@ -37,11 +54,12 @@ pub(super) fn parse_quantified(operator: &str) -> Option<(&str, bool)> {
 pub(crate) fn rewrite_query(query: &Query) -> Result<Query, SqlError> {
     let mut query = query.clone();
     name_columns(&mut query);
+    sorted_names::rename_outermost(&mut query);
     run(&mut query)?;
     Ok(query)
 }
 
-/// Rewrites an expression that stands alone.
+/// Rewrites an expression outside of a query.
 pub(crate) fn rewrite_expression(expr: &Expr) -> Result<Expr, SqlError> {
     let mut expr = expr.clone();
     run(&mut expr)?;
@@ -58,34 +76,46 @@ fn run(tree: &mut (impl Visit + VisitMut)) -> Result<(), SqlError> {
 
 struct Rewriter;
 
-/// Functions that DataFusion has under a name of PostgreSQL's, with other results. Refused rather than wrong.
-const DIFFERENT: [&str; 10] = [
-    "current_time",
-    "to_char",
-    "to_timestamp_millis",
-    "to_date",
-    "to_number",
-    "to_time",
-    "to_local_time",
-    "regexp_instr",
-    "digest",
-    "array_dims",
-];
+/// PostgreSQL's functions of which DataFusion's versions return other results. They are refused.
+const DIFFERENT: [&str; 2] = ["current_time", "digest"];
+
+/// The name under which a function is planned that no client may call.
+fn hidden(name: &str) -> String {
+    format!("{HIDDEN}{name}")
+}
 
 impl VisitorMut for Rewriter {
     type Break = Box<SqlError>;
 
+    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Self::Break> {
+        flow(values::select_rows(query).and_then(|()| sorted_names::rename_inner(query)))
+    }
+
     fn pre_visit_select(&mut self, select: &mut Select) -> ControlFlow<Self::Break> {
-        // While expressions still read as written.
+        // First, because column names are derived from the expressions as written.
         name_select(select);
+        ordered_texts::gather_as_arrays(select);
+        group_for_having(select);
+        whole_rows::name_columns(select);
         if let GroupByExpr::Expressions(exprs, _) = &mut select.group_by {
             *exprs = std::mem::take(exprs).into_iter().flat_map(columns_of_row).collect();
         }
-        flow(lift_chunks(select).and_then(|()| calls::series_to_table(select)))
+        flow(
+            lift_chunks(select)
+                .and_then(|()| calls::series_to_table(select))
+                .and_then(|()| table_oid::provide(select))
+                .map(|()| sets::name_values(select)),
+        )
     }
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Self::Break> {
-        flow(rewrite_table_function(table).and_then(|()| calls::name_function_column(table)))
+        calls::unnest_qualified(table);
+        calls::series_of_columns(table);
+        flow(
+            rewrite_table_function(table)
+                .and_then(|()| sets::in_from(table))
+                .and_then(|()| calls::name_function_column(table)),
+        )
     }
 
     fn post_visit_select(&mut self, select: &mut Select) -> ControlFlow<Self::Break> {
@@ -122,7 +152,16 @@ impl VisitorMut for Rewriter {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
-        // From outside in: what is left of rows where they are visited themselves is not part of a comparison.
+        if let Err(error) = gaps::prepare(expr) {
+            return ControlFlow::Break(Box::new(error));
+        }
+        match array_query::gather(expr) {
+            Ok(Some(gathered)) => *expr = gathered,
+            Ok(None) => {}
+            Err(error) => return ControlFlow::Break(Box::new(error)),
+        }
+        // Rows are compared before their parts are visited. A row that is visited by itself is therefore not part of a
+        // comparison.
         let rewritten = rows::compare_rows(expr).map(|compared| {
             if let Some(compared) = compared {
                 *expr = compared;
@@ -136,6 +175,16 @@ impl VisitorMut for Rewriter {
     }
 }
 
+/// HAVING without GROUP BY makes all rows one group, even if nothing is aggregated. So a condition on `count(true)`,
+/// which is always true, is added.
+fn group_for_having(select: &mut Select) {
+    let has_groups = !matches!(&select.group_by, GroupByExpr::Expressions(exprs, _) if exprs.is_empty());
+    let Some(having) = select.having.take_if(|_| !has_groups) else { return };
+    let rows = Expr::IsNotNull(Box::new(call("count", vec![value(Value::Boolean(true))])));
+    let having = Box::new(Expr::Nested(Box::new(having)));
+    select.having = Some(Expr::BinaryOp { left: Box::new(rows), op: ast::BinaryOperator::And, right: having });
+}
+
 /// `GROUP BY (a, b)` is `GROUP BY a, b`.
 fn columns_of_row(expr: Expr) -> Vec<Expr> {
     match expr {
@@ -144,14 +193,14 @@ fn columns_of_row(expr: Expr) -> Vec<Expr> {
     }
 }
 
-/// Whether a literal with an exponent has more digits before and behind the point than a numeric.
+/// Whether a literal with an exponent has more digits than our numeric holds.
 fn is_beyond_numeric(number: &str) -> bool {
     let Some((mantissa, exponent)) = number.split_once(['e', 'E']) else { return false };
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let Ok(exponent) = exponent.parse::<i64>() else { return false };
     let before = whole.trim_start_matches('0').len() as i64 + exponent;
     let behind = fraction.len() as i64 - exponent;
-    before.max(0) + behind.max(0) > i64::from(NUMERIC_UNLIMITED.0)
+    before.max(0) + behind.max(0) > i64::from(NUMERIC_DIGITS_MAX)
 }
 
 fn flow(result: Result<(), SqlError>) -> ControlFlow<Box<SqlError>> {
@@ -163,11 +212,12 @@ fn flow(result: Result<(), SqlError>) -> ControlFlow<Box<SqlError>> {
 
 fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
     match expr {
-        // Whole numbers are integer if they fit, else bigint; DataFusion's are all bigint.
+        // PostgreSQL's whole numbers are integer if they fit, else bigint. DataFusion's are all bigint.
         Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. }) if number.parse::<i32>().is_ok() => {
             *expr = cast(expr.clone(), DataType::Integer(None));
         }
-        // PostgreSQL's numeric holds it, ours does not; as what it mostly stands beside it can be had.
+        // PostgreSQL reads a literal with more than 38 digits as numeric. We read it as double precision, the type that
+        // it is usually compared with.
         Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. }) if is_beyond_numeric(number) => {
             *expr = cast(string(number.clone()), DataType::DoublePrecision);
         }
@@ -181,9 +231,29 @@ fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
                 .or_else(|| number_of_row(function))
                 .or_else(|| calls::age_today(function))
                 .or_else(|| calls::rounded_clock(function))
+                .or_else(|| array_query::in_rows(function))
+                .or_else(|| gathered::in_words_of_arrays(function))
+                .or_else(|| sets::in_select_list(function))
             {
                 *expr = replacement;
             }
+        }
+        Expr::BinaryOp { op: op @ ast::BinaryOperator::PGCustomBinaryOperator(_), .. } => *op = named_operator(op)?,
+        Expr::Like { pattern, escape_char, .. } | Expr::ILike { pattern, escape_char, .. } => {
+            if let Some(escape) = escape_char.take() {
+                **pattern = call(LIKE_ESCAPE, vec![(**pattern).clone(), *escape]);
+            }
+        }
+        Expr::Case { conditions, else_result, .. } => {
+            let results = conditions.iter_mut().map(|when| &mut when.result).chain(else_result.as_deref_mut());
+            leave_untyped(results.collect());
+        }
+        Expr::CompoundFieldAccess { root, access_chain } => {
+            // Only for `(record).field`. In `t.a[1]` the name after the dot is a column.
+            if matches!(**root, Expr::Nested(_)) {
+                access_chain.iter_mut().for_each(name_field);
+            }
+            access_chain.iter_mut().for_each(close_slice);
         }
         Expr::AtTimeZone { timestamp, time_zone } => {
             *expr = call("timezone", vec![(**time_zone).clone(), (**timestamp).clone()]);
@@ -201,24 +271,39 @@ fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
         }
         Expr::Cast { expr: text, data_type: data_type @ DataType::Interval { .. }, .. } => give_unit(text, data_type)?,
         Expr::SimilarTo { negated, expr: text, pattern, escape_char } => {
-            let regex = similar_pattern(pattern, escape_char.as_ref())?;
+            let regex = similar_pattern(pattern, escape_char.as_deref())?;
             let op = if *negated { ast::BinaryOperator::PGRegexNotMatch } else { ast::BinaryOperator::PGRegexMatch };
             let matched = Expr::BinaryOp { left: text.clone(), op, right: Box::new(string(regex)) };
             *expr = Expr::Nested(Box::new(matched));
         }
-        Expr::Value(ValueWithSpan { value: Value::SingleQuotedByteStringLiteral(_), .. }) => {
+        Expr::Value(ValueWithSpan {
+            value: Value::SingleQuotedByteStringLiteral(_) | Value::HexStringLiteral(_),
+            ..
+        }) => {
             return Err(SqlError::unsupported("bit string literals are not supported"));
         }
         Expr::Value(ValueWithSpan { value: Value::UnicodeStringLiteral(text), .. }) => {
             *expr = string(std::mem::take(text));
         }
+        Expr::IsDistinctFrom(left, right) => *expr = operated(left, IS_DISTINCT, right),
+        Expr::IsNotDistinctFrom(left, right) => *expr = operated(left, IS_NOT_DISTINCT, right),
         Expr::Collate { expr: inner, collation } => {
             *expr = collated(inner, collation)?;
         }
         Expr::Substring { expr: text, substring_from: Some(pattern), substring_for: None, .. } if is_text(pattern) => {
             *expr = call("substring_matching", vec![(**text).clone(), (**pattern).clone()]);
         }
+        Expr::InSubquery { expr: row, .. } => rows::row_of_subquery(row),
         Expr::Tuple(_) => return Err(rows::unsupported()),
+        Expr::UnaryOp { op: op @ (ast::UnaryOperator::Minus | ast::UnaryOperator::Plus), expr: inner }
+            if !is_number(inner) =>
+        {
+            let name = if *op == ast::UnaryOperator::Minus { NEGATE } else { AFFIRM };
+            *expr = operated(&value(Value::Null), name, inner);
+        }
+        Expr::BinaryOp { left, op: ast::BinaryOperator::PGExp, right } => {
+            *expr = call("power", vec![(**left).clone(), (**right).clone()]);
+        }
         Expr::UnaryOp { op, expr: inner } => {
             if let Some(function) = operator_function(*op)? {
                 *expr = call(function, vec![(**inner).clone()]);
@@ -229,17 +314,65 @@ fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Texts are compared byte by byte, which is what these collations mean.
+/// Converts the field's name in `(record).field` to a text, as DataFusion expects it.
+fn name_field(access: &mut ast::AccessExpr) {
+    if let ast::AccessExpr::Dot(field) = access
+        && let Expr::Identifier(name) = field
+    {
+        *field = string(if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() });
+    }
+}
+
+/// Converts the form `OPERATOR(pg_catalog.~)` to `~`.
+fn named_operator(op: &ast::BinaryOperator) -> Result<ast::BinaryOperator, SqlError> {
+    let ast::BinaryOperator::PGCustomBinaryOperator(parts) = op else { return Ok(op.clone()) };
+    let missing = || SqlError::new("42883", format!("operator does not exist: {}", parts.join(".")));
+    let symbol = match parts.as_slice() {
+        [symbol] => symbol,
+        [schema, symbol] if schema.eq_ignore_ascii_case("pg_catalog") => symbol,
+        _ => return Err(missing()),
+    };
+    match parse_expression(&format!("a {symbol} b")) {
+        Ok(Expr::BinaryOp { op, .. }) => Ok(op),
+        _ => Err(missing()),
+    }
+}
+
+/// Applies one of our own operators, which are planned by the types of their operands.
+fn operated(left: &Expr, name: &str, right: &Expr) -> Expr {
+    let op = ast::BinaryOperator::Custom(name.to_owned());
+    Expr::Nested(Box::new(Expr::BinaryOp { left: Box::new(left.clone()), op, right: Box::new(right.clone()) }))
+}
+
+/// Marks untyped texts among the results of a CASE. Otherwise DataFusion would take the CASE for a text, and choose the
+/// functions around it by that type.
+fn leave_untyped(results: Vec<&mut Expr>) {
+    if results.iter().all(|result| is_text(result) || is_null(result)) {
+        return;
+    }
+    for result in results.into_iter().filter(|result| is_text(result)) {
+        *result = call(&hidden("untyped"), vec![result.clone()]);
+    }
+}
+
+/// Adds the omitted bounds of a slice.
+fn close_slice(access: &mut ast::AccessExpr) {
+    let ast::AccessExpr::Subscript(ast::Subscript::Slice { lower_bound, upper_bound, .. }) = access else { return };
+    lower_bound.get_or_insert_with(|| number(1));
+    upper_bound.get_or_insert_with(|| number(i32::MAX as u64));
+}
+
+/// Removes COLLATE for collations that compare texts byte by byte, which is our only order.
 fn collated(expr: &Expr, collation: &ObjectName) -> Result<Expr, SqlError> {
     let name = collation.0.last().and_then(|part| part.as_ident()).map(|name| name.value.clone()).unwrap_or_default();
-    if ["C", "POSIX", "ucs_basic"].contains(&name.as_str()) {
+    if ["C", "POSIX", "default", "ucs_basic"].contains(&name.as_str()) {
         return Ok(expr.clone());
     }
     Err(SqlError::unsupported(format!("COLLATE \"{name}\" is not supported"))
         .with_hint("Texts are ordered by their bytes, as with COLLATE \"C\"."))
 }
 
-/// The function behind a unary operator. `None`: DataFusion knows the operator.
+/// The function that implements a unary operator; `None` if DataFusion has the operator.
 fn operator_function(op: ast::UnaryOperator) -> Result<Option<&'static str>, SqlError> {
     use ast::UnaryOperator::{BitwiseNot, Minus, Not, PGAbs, PGCubeRoot, PGSquareRoot, Plus};
     match op {
@@ -271,18 +404,14 @@ fn rewrite_function(function: &mut Function) -> Result<(), SqlError> {
         return Err(SqlError::unsupported("set-returning functions are not supported here")
             .with_hint("Put the function into FROM."));
     }
-    let arguments = match &function.args {
-        FunctionArguments::List(list) => list.args.len(),
-        _ => 0,
-    };
-    if DIFFERENT.contains(&name.as_str()) || (name == "to_timestamp" && arguments != 1) {
+    if DIFFERENT.contains(&name.as_str()) {
         return Err(SqlError::unsupported(format!("function {name} is not supported yet")));
     }
     if matches!(name.as_str(), "round" | "trunc")
         && let FunctionArguments::List(list) = &mut function.args
         && let [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(digits))] = list.args.as_mut_slice()
     {
-        // A constant that is seen as one: it decides the type of the result.
+        // The number of digits must be a plain literal, since it determines the type of the result.
         match digits {
             Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr } => unwrap_number(expr),
             digits => unwrap_number(digits),
@@ -301,23 +430,53 @@ fn rewrite_function(function: &mut Function) -> Result<(), SqlError> {
     {
         return Err(SqlError::new("22016", "argument of nth_value must be greater than zero"));
     }
-    let postgres_name = match name.as_str() {
+    if let Some(name) = calls::reader_of_statistics(&name, function) {
+        function.name = ObjectName::from(vec![Ident::new(hidden(name))]);
+        return Ok(());
+    }
+    gathered::sort_distinct(function);
+    if let Some(name) = postgres_name(&name) {
+        function.name = ObjectName::from(vec![Ident::new(name)]);
+    }
+    Ok(())
+}
+
+/// Our name of a function that PostgreSQL calls differently.
+fn postgres_name(name: &str) -> Option<String> {
+    let known = match name {
         "gen_random_uuid" => "uuid",
         "every" => "bool_and",
         "variance" => "var_samp",
         "stddev" => "stddev_samp",
-        _ => return Ok(()),
+        "array_cat" => "array_concat",
+        // json and jsonb are one type here.
+        "to_json" | "array_to_json" | "row_to_json" => "to_jsonb",
+        name => {
+            let rest = name.strip_prefix("json_").filter(|rest| OF_JSON.contains(rest))?;
+            return Some(format!("jsonb_{rest}"));
+        }
     };
-    function.name = ObjectName::from(vec![Ident::new(postgres_name)]);
-    Ok(())
+    Some(known.to_owned())
 }
 
-/// A call in an expression, with all its arguments by position.
+/// Functions of json, without their prefix, that are mapped to the same function of jsonb.
+const OF_JSON: [&str; 8] = [
+    "array_length",
+    "build_array",
+    "build_object",
+    "extract_path",
+    "extract_path_text",
+    "object",
+    "strip_nulls",
+    "typeof",
+];
+
+/// Rewrites a function call in an expression, so that all arguments are given by position.
 fn rewrite_call(function: &mut Function, callable: &Callable) -> Result<(), SqlError> {
     let FunctionArguments::List(list) = &mut function.args else { return Ok(()) };
     let name = &function.name;
     match callable.shape {
-        Shape::Scalar => list.args = callable.arguments(&list.args)?,
+        Shape::Scalar | Shape::Record => list.args = callable.arguments(&list.args)?,
         Shape::Procedure => {
             let types = vec!["unknown"; list.args.len()].join(", ");
             return Err(SqlError::new("42809", format!("{name}({types}) is a procedure"))
@@ -331,7 +490,7 @@ fn rewrite_call(function: &mut Function, callable: &Callable) -> Result<(), SqlE
     Ok(())
 }
 
-/// A function in FROM, with all its arguments by position.
+/// Rewrites a function in FROM, so that all arguments are given by position.
 fn rewrite_table_function(table: &mut TableFactor) -> Result<(), SqlError> {
     let (name, args, alias) = match table {
         TableFactor::Table { name, args: Some(args), alias, .. } => (name, &mut args.args, alias),
@@ -339,7 +498,7 @@ fn rewrite_table_function(table: &mut TableFactor) -> Result<(), SqlError> {
         _ => return Ok(()),
     };
     let Some(callable) = function_name(name).and_then(|name| Callable::find(&name)) else { return Ok(()) };
-    if matches!(callable.shape, Shape::SetOfScalars | Shape::Table) {
+    if matches!(callable.shape, Shape::SetOfScalars | Shape::Table | Shape::Record) {
         *args = callable.arguments(args)?;
         *name = ObjectName::from(vec![Ident::new(callable.name)]);
         callable.name_columns(alias);
@@ -347,12 +506,12 @@ fn rewrite_table_function(table: &mut TableFactor) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// `SELECT compress_chunk(show_chunks('t'))`: the chunks are read FROM a table of their own.
+/// Rewrites `SELECT compress_chunk(show_chunks('t'))`: the call of `show_chunks` moves to FROM.
 fn lift_chunks(select: &mut Select) -> Result<(), SqlError> {
     let mut lift = Lift::default();
     for item in &mut select.projection {
         if let ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } = item {
-            // Never broken off.
+            // The visitor never breaks off.
             let _ = expr.visit(&mut lift);
         }
     }
@@ -376,7 +535,7 @@ fn lift_chunks(select: &mut Select) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// Takes the calls of `show_chunks` out of expressions.
+/// Removes calls of `show_chunks` from expressions, and collects them.
 #[derive(Default)]
 struct Lift {
     calls: Vec<String>,
@@ -396,13 +555,12 @@ impl VisitorMut for Lift {
     }
 }
 
-/// ANY and ALL of an array, as operators of their own that are planned by the types of their operands.
+/// ANY or ALL of an array as one of our own operators, which are planned by the types of their operands.
 fn quantified(left: &Expr, op: &ast::BinaryOperator, right: &Expr, all: bool) -> Expr {
-    let op = ast::BinaryOperator::Custom(format!("{}{op}", if all { ALL } else { ANY }));
-    Expr::Nested(Box::new(Expr::BinaryOp { left: Box::new(left.clone()), op, right: Box::new(right.clone()) }))
+    operated(left, &format!("{}{op}", if all { ALL } else { ANY }), right)
 }
 
-/// Functions that count, with PostgreSQL's types; DataFusion's are unsigned.
+/// Casts the results of counting functions to PostgreSQL's types. DataFusion's are unsigned.
 fn number_of_row(function: &Function) -> Option<Expr> {
     let data_type = match function.name.0.last()?.as_ident()?.value.to_ascii_lowercase().as_str() {
         "row_number" | "rank" | "dense_rank" if function.over.is_some() => DataType::BigInt(None),
@@ -413,7 +571,7 @@ fn number_of_row(function: &Function) -> Option<Expr> {
     Some(cast(Expr::Function(function.clone()), data_type))
 }
 
-/// `mod(a, b)` is `a % b`.
+/// Rewrites `mod(a, b)` to `a % b`.
 fn modulo(function: &Function) -> Option<Expr> {
     let FunctionArguments::List(list) = &function.args else { return None };
     if !function.name.0.last()?.as_ident()?.value.eq_ignore_ascii_case("mod") {
@@ -429,7 +587,7 @@ fn modulo(function: &Function) -> Option<Expr> {
     Some(Expr::Nested(Box::new(remainder)))
 }
 
-/// `date_trunc(unit, time, zone)`.
+/// Rewrites `date_trunc(unit, time, zone)`: the time is truncated in local time, and converted back.
 fn zoned_date_trunc(function: &Function) -> Option<Expr> {
     let name = function.name.0.last()?.as_ident()?;
     let FunctionArguments::List(list) = &function.args else { return None };
@@ -446,7 +604,8 @@ fn zoned_date_trunc(function: &Function) -> Option<Expr> {
     Some(call("timezone", vec![zone, call("date_trunc", vec![unit, local])]))
 }
 
-/// `INTERVAL '90' MINUTE` and the like as a cast of the text. `None`: not a plain literal.
+/// Rewrites `INTERVAL '90' MINUTE` and similar literals as casts of the text; `None` if the interval is not a plain
+/// literal.
 fn interval_cast(interval: &ast::Interval) -> Result<Option<Expr>, SqlError> {
     let text = match interval.value.as_ref() {
         Expr::Value(value) => match &value.value {
@@ -455,7 +614,7 @@ fn interval_cast(interval: &ast::Interval) -> Result<Option<Expr>, SqlError> {
         },
         _ => return Ok(None),
     };
-    // What stands behind the first field is of it: only seconds have digits.
+    // sqlparser stores the digits with the first or the last field. Only seconds can have them.
     let digits = interval.fractional_seconds_precision.or(interval.leading_precision);
     let data_type = DataType::Interval { fields: fields_of(interval)?, precision: digits };
     let text = match modifier(&data_type)? {
@@ -465,7 +624,7 @@ fn interval_cast(interval: &ast::Interval) -> Result<Option<Expr>, SqlError> {
     Ok(Some(cast(string(text), data_type)))
 }
 
-/// The fields that stand behind an interval's text.
+/// The fields after an interval's text, such as DAY TO HOUR.
 fn fields_of(interval: &ast::Interval) -> Result<Option<ast::IntervalFields>, SqlError> {
     use ast::DateTimeField::{Day, Hour, Minute, Month, Second, Year};
     use ast::IntervalFields as Fields;
@@ -489,7 +648,8 @@ fn fields_of(interval: &ast::Interval) -> Result<Option<ast::IntervalFields>, Sq
     Ok(Some(fields))
 }
 
-/// A text that is cast to an interval of some fields: a number alone counts the smallest of them.
+/// Adds the unit to a text that is cast to an interval with fields. A number without a unit counts the smallest of the
+/// fields.
 fn give_unit(text: &mut Expr, data_type: &DataType) -> Result<(), SqlError> {
     let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = text else { return Ok(()) };
     if let Some(modifier) = modifier(data_type)? {
@@ -498,7 +658,7 @@ fn give_unit(text: &mut Expr, data_type: &DataType) -> Result<(), SqlError> {
     Ok(())
 }
 
-fn similar_pattern(pattern: &Expr, escape: Option<&ValueWithSpan>) -> Result<String, SqlError> {
+fn similar_pattern(pattern: &Expr, escape: Option<&Expr>) -> Result<String, SqlError> {
     let literal = |expr: &Expr| match expr {
         Expr::Value(value) => match &value.value {
             Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => Some(text.clone()),
@@ -506,9 +666,9 @@ fn similar_pattern(pattern: &Expr, escape: Option<&ValueWithSpan>) -> Result<Str
         },
         _ => None,
     };
-    let escape = match escape.map(|value| &value.value) {
+    let escape = match escape.map(literal) {
         None => Some('\\'),
-        Some(Value::SingleQuotedString(text)) if text.chars().count() <= 1 => text.chars().next(),
+        Some(Some(text)) if text.chars().count() <= 1 => text.chars().next(),
         Some(_) => {
             return Err(SqlError::new("22019", "invalid escape string")
                 .with_hint("Escape string must be empty or one character."));
@@ -534,7 +694,7 @@ fn fetch_to_limit(query: &mut Query) -> Result<(), SqlError> {
     Ok(())
 }
 
-/// A count below zero is refused by name; DataFusion reads it otherwise.
+/// Refuses a negative LIMIT or OFFSET with PostgreSQL's error.
 fn check_limits(query: &Query) -> Result<(), SqlError> {
     let Some(LimitClause::LimitOffset { limit, offset, .. }) = &query.limit_clause else { return Ok(()) };
     if limit.as_ref().is_some_and(is_negative) {
@@ -564,10 +724,20 @@ fn is_zero(expr: &Expr) -> bool {
         if number.parse::<f64>().is_ok_and(|number| number == 0.0))
 }
 
-/// A literal in quotes.
+/// Whether an expression is a text literal.
 fn is_text(expr: &Expr) -> bool {
     let Expr::Value(ValueWithSpan { value, .. }) = expr else { return false };
     matches!(value, Value::SingleQuotedString(_) | Value::EscapedStringLiteral(_) | Value::DollarQuotedString(_))
+}
+
+/// Whether an expression is a number, with or without a cast, except for casts to numeric.
+fn is_number(expr: &Expr) -> bool {
+    match expr {
+        Expr::Cast { data_type: DataType::Numeric(_) | DataType::Decimal(_) | DataType::Dec(_), .. } => false,
+        Expr::Cast { expr, .. } => is_number(expr),
+        Expr::Value(ValueWithSpan { value, .. }) => matches!(value, Value::Number(..)),
+        _ => false,
+    }
 }
 
 fn is_null(expr: &Expr) -> bool {
@@ -585,7 +755,7 @@ fn unwrap_frame(frame: &mut WindowFrame) {
     frame.end_bound.iter_mut().for_each(bound);
 }
 
-/// Undoes the cast of a number where it is a position or a count.
+/// Removes the cast that was added to a number. Positions and counts must be plain literals.
 fn unwrap_number(expr: &mut Expr) {
     if let Expr::Cast { expr: inner, data_type: DataType::Integer(None), .. } = expr
         && matches!(**inner, Expr::Value(ValueWithSpan { value: Value::Number(..), .. }))
@@ -594,7 +764,7 @@ fn unwrap_number(expr: &mut Expr) {
     }
 }
 
-/// DataFusion takes a frame's interval as a literal only.
+/// Converts the interval of a window frame back to a literal, which DataFusion requires.
 fn unwrap_interval(expr: &mut Expr) {
     if let Expr::Cast { expr: inner, data_type: DataType::Interval { .. }, .. } = expr {
         *expr = Expr::Interval(ast::Interval {
@@ -620,10 +790,10 @@ fn number(number: u64) -> Expr {
 }
 
 fn cast(expr: Expr, data_type: DataType) -> Expr {
-    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, array: false, format: None }
+    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None }
 }
 
-fn call(name: &str, arguments: Vec<Expr>) -> Expr {
+pub(super) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
     let args = arguments.into_iter().map(|expr| FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))).collect();
     Expr::Function(Function {
         name: ObjectName::from(vec![Ident::new(name)]),
@@ -653,6 +823,8 @@ mod tests {
         check("INTERVAL '90' MINUTE", "CAST('90 minute' AS INTERVAL MINUTE)");
         check("t AT TIME ZONE 'UTC'", "timezone('UTC', t)");
         check("pg_catalog.version()", "version()");
+        check("(r).X", "(r).'x'");
+        check("t.a[i]", "t.a[i]");
         check("mod(a, b)", "((a) % (b))");
         check("round(a, -2)", "round(a, -2)");
         check("row_number() OVER ()", "CAST(row_number() OVER () AS BIGINT)");
@@ -705,7 +877,7 @@ mod tests {
 
     #[test]
     fn functions_that_mean_something_else_are_refused() {
-        let error = rewrite_expression(&parse_expression("to_char(t, 'YYYY')").unwrap()).unwrap_err();
+        let error = rewrite_expression(&parse_expression("digest(a, 'md5')").unwrap()).unwrap_err();
         assert_eq!(error.sqlstate, "0A000");
     }
 }

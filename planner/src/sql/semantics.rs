@@ -1,22 +1,23 @@
-//! Expressions after DataFusion has coerced their types: casts, arithmetic and comparisons that PostgreSQL works out
-//! otherwise are put in the words of our functions.
+//! Gives expressions PostgreSQL's semantics after DataFusion has coerced their types. Casts, arithmetic and comparisons
+//! with other results in PostgreSQL are replaced by calls of our functions.
 
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::{Cast, InList, ScalarFunction};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
+use datafusion::logical_expr::expr::{Case, Cast, InList, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, binary_expr, lit};
 use datafusion::optimizer::AnalyzerRule;
 use meridian_hyperfunctions::arithmetic::{
     decimal_to_double, double_to_real, float_add, float_divide, float_multiply, float_subtract, int_add, int_multiply,
-    int_subtract, numeric_divide, numeric_to_double, round_half_even,
+    int_subtract, numeric_to_double, round_half_even,
 };
 use meridian_hyperfunctions::bounded::is_bounded;
+use meridian_hyperfunctions::json_places;
 use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::{cast_text, pad_char};
 use meridian_hyperfunctions::times::{
@@ -25,14 +26,19 @@ use meridian_hyperfunctions::times::{
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{MODIFIER_KEY, Modifier};
-use meridian_proto::types::{NUMERIC_UNLIMITED, UTC};
+use meridian_proto::types::{NUMERIC_DIGITS_MAX, UTC};
 
 use super::environment::Environment;
+use super::errors::external;
 use super::functions::called;
 use super::functions::convert::{from_text, to_text, to_texts};
-use super::intervals::{group_by_order, is_interval, ordered, sort_by_order};
+use super::functions::json::to_json;
+use super::functions::typed::typed;
+use super::keys::{Key, by_keys, is_interval, is_jsonb};
+use super::numerics::{is_unlimited, value_of};
+use crate::error::SqlError;
 
-/// The rule of one statement: it knows the session's time zone and formats.
+/// The analyzer rule of one statement, which knows the session's time zone and formats.
 #[derive(Debug)]
 pub(crate) struct Semantics(pub Arc<Environment>);
 
@@ -49,7 +55,7 @@ impl AnalyzerRule for Semantics {
 
 struct Rewrite<'a> {
     environment: &'a Environment,
-    /// `None`: UTC.
+    /// Name of the session's time zone; `None` for UTC.
     zone: Option<String>,
 }
 
@@ -65,12 +71,20 @@ impl Rewrite<'_> {
             let rewritten = expr.transform_up(|expr| self.expr(expr, &schema))?;
             Ok(rewritten.update_data(|expr| name.restore(expr)))
         })?;
-        // Always: what changed may lie below.
+        // Recomputed for every node, since its inputs may have changed.
         let plan = plan.map_data(LogicalPlan::recompute_schema)?;
-        plan.map_data(|plan| group_by_order(sort_by_order(plan)?))
+        plan.map_data(by_keys)
     }
 
     fn expr(&self, expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+        let key = match &expr {
+            Expr::Between(between) => Key::find(&between.expr, schema)?,
+            Expr::InList(list) => Key::find(&list.expr, schema)?,
+            _ => None,
+        };
+        if let Some(key) = key {
+            return compared_by(key, expr).map(Transformed::yes);
+        }
         match expr {
             Expr::Cast(cast) => match Modifier::of_field(&cast.field) {
                 Some(modifier) => self.cast_rounded(cast, modifier, schema),
@@ -90,17 +104,8 @@ impl Rewrite<'_> {
                 };
                 Ok(Transformed::yes(int_subtract().call(vec![zero, *inner])))
             }
-            Expr::Between(mut between) if is_interval(&between.expr.get_type(schema)?) => {
-                for side in [&mut between.expr, &mut between.low, &mut between.high] {
-                    **side = ordered(std::mem::replace(side, lit(0)));
-                }
-                Ok(Transformed::yes(Expr::Between(between)))
-            }
-            Expr::InList(InList { expr, list, negated }) if is_interval(&expr.get_type(schema)?) => {
-                let list = list.into_iter().map(ordered).collect();
-                Ok(Transformed::yes(Expr::InList(InList { expr: Box::new(ordered(*expr)), list, negated })))
-            }
-            // char(n) has no spaces at its end; a constant beside it is one.
+            // Values of char(n) are stored without trailing spaces. An untyped constant that is compared with one loses
+            // them, too.
             Expr::InList(InList { expr, mut list, negated }) if char_length(&expr, schema).is_some() => {
                 list.iter_mut().for_each(strip);
                 Ok(Transformed::yes(Expr::InList(InList { expr, list, negated })))
@@ -119,18 +124,43 @@ impl Rewrite<'_> {
             },
             Expr::AggregateFunction(mut function) if function.params.distinct && function.func.name() == "count" => {
                 for argument in &mut function.params.args {
-                    if is_interval(&argument.get_type(schema)?) {
-                        *argument = ordered(std::mem::replace(argument, lit(0)));
+                    if let Some(key) = Key::find(argument, schema)? {
+                        key.replace(argument)?;
                     }
                 }
                 Ok(Transformed::yes(Expr::AggregateFunction(function)))
+            }
+            // Ordered-set aggregates sort by themselves.
+            Expr::AggregateFunction(mut function)
+                if !function.params.distinct && !function.func.supports_within_group_clause() =>
+            {
+                for sort in &mut function.params.order_by {
+                    if let Some(key) = Key::find(&sort.expr, schema)? {
+                        key.replace(&mut sort.expr)?;
+                    }
+                }
+                Ok(Transformed::yes(Expr::AggregateFunction(function)))
+            }
+            Expr::WindowFunction(mut function) => {
+                let params = &mut function.params;
+                for expr in params.partition_by.iter_mut().chain(params.order_by.iter_mut().map(|sort| &mut sort.expr))
+                {
+                    if let Some(key @ (Key::Jsonb | Key::Numeric)) = Key::find(expr, schema)? {
+                        key.replace(expr)?;
+                    }
+                }
+                Ok(Transformed::yes(Expr::WindowFunction(function)))
+            }
+            // DataFusion does not keep the metadata that distinguishes a jsonb from a text.
+            Expr::Case(case) if is_jsonb_case(&case, schema) => {
+                Ok(Transformed::yes(typed(Expr::Case(case), SqlType::Jsonb)))
             }
             Expr::ScalarFunction(function) => self.function(function, schema),
             expr => Ok(Transformed::no(expr)),
         }
     }
 
-    /// A cast to a time type with a modifier.
+    /// Casts to a time type with a modifier, such as a number of digits.
     fn cast_rounded(&self, cast: Cast, modifier: Modifier, schema: &DFSchema) -> Result<Transformed<Expr>> {
         let mut field = cast.field.as_ref().clone();
         field.metadata_mut().remove(MODIFIER_KEY);
@@ -144,7 +174,7 @@ impl Rewrite<'_> {
         let format = &self.environment.format;
         let is_jsonb = |field: &Field| SqlType::of_field(field) == Some(SqlType::Jsonb);
         if is_text(&from) && is_jsonb(&cast.field) && !is_jsonb(&from_field) {
-            // Both are held as text; jsonb is checked and brought into its normal form.
+            // Both types are stored as text. A jsonb is validated and normalized.
             return Ok(Transformed::yes(from_text(*cast.expr, SqlType::Jsonb, format)));
         }
         let target = SqlType::of_field(&cast.field);
@@ -176,29 +206,37 @@ impl Rewrite<'_> {
             let inner = round_half_even().call(vec![*cast.expr]);
             return Ok(Transformed::yes(Expr::Cast(Cast { expr: Box::new(inner), field: cast.field })));
         }
+        if let (DataType::List(element), DataType::List(wanted)) = (&from, &to)
+            && is_unlimited(element.data_type()) != is_unlimited(wanted.data_type())
+            && let (Some(given), Some(wanted)) = (SqlType::of_field(&from_field), SqlType::of_field(&cast.field))
+        {
+            return Ok(Transformed::yes(from_text(to_text(*cast.expr, given, format), wanted, format)));
+        }
         match (&from, &to) {
             (DataType::Float64, DataType::Float32) => {
                 return Ok(Transformed::yes(double_to_real().call(vec![*cast.expr])));
             }
-            (DataType::Decimal128(..), to) if to.is_floating() => {
+            (from, DataType::Decimal128(precision, scale)) if is_unlimited(from) => {
+                let wanted = SqlType::Numeric(Some((*precision, *scale)));
+                return Ok(Transformed::yes(self.limited(*cast.expr, wanted)));
+            }
+            (from, to) if is_unlimited(from) && to.is_integer() => {
+                let whole = self.limited(*cast.expr, SqlType::Numeric(Some((NUMERIC_DIGITS_MAX, 0))));
+                return Ok(Transformed::yes(Expr::Cast(Cast { expr: Box::new(whole), field: cast.field })));
+            }
+            (from, to) if (is_decimal(from) || is_unlimited(from)) && to.is_floating() => {
                 return Ok(Transformed::yes(decimal_to_float(*cast.expr, to)));
             }
             (DataType::Decimal128(_, scale), to) if to.is_integer() && *scale > 0 => {
-                // Arrow cuts the digits off; a decimal without them is rounded.
-                let whole = Expr::Cast(Cast::new(cast.expr, DataType::Decimal128(NUMERIC_UNLIMITED.0, 0)));
+                // Arrow truncates fractions. A cast to a decimal without fraction digits rounds.
+                let whole = Expr::Cast(Cast::new(cast.expr, DataType::Decimal128(NUMERIC_DIGITS_MAX, 0)));
                 return Ok(Transformed::yes(Expr::Cast(Cast { expr: Box::new(whole), field: cast.field })));
             }
-            (from, DataType::Decimal128(..)) if SqlType::of_field(&cast.field) == Some(SqlType::Numeric(None)) => {
-                // A numeric without limits has the digits that the value has.
-                if matches!(from, DataType::Decimal128(..)) {
-                    return Ok(Transformed::yes(*cast.expr));
-                }
-                if from.is_integer() {
-                    return Ok(Transformed::yes(Expr::Cast(Cast::new(cast.expr, DataType::Decimal128(20, 0)))));
-                }
-                if from.is_floating() {
-                    return Ok(Transformed::yes(self.float_to_numeric(*cast.expr, from, SqlType::Numeric(None))));
-                }
+            (from, to) if is_unlimited(to) && from.is_floating() => {
+                return Ok(Transformed::yes(self.float_to_numeric(*cast.expr, from, SqlType::Numeric(None))));
+            }
+            (from, to) if is_unlimited(to) && (from.is_integer() || is_decimal(from)) => {
+                return Ok(Transformed::yes(value_of(*cast.expr)));
             }
             (from, DataType::Decimal128(precision, scale)) if from.is_floating() => {
                 let wanted = SqlType::Numeric(Some((*precision, *scale)));
@@ -209,7 +247,14 @@ impl Rewrite<'_> {
         self.zone_cast(cast, &from, &to)
     }
 
-    /// By the digits that a float surely has: 15, or 6 of a real.
+    /// Casts to a numeric with precision and scale. The value is converted by its digits, so that it is rounded, or
+    /// refused if it is too long.
+    fn limited(&self, expr: Expr, wanted: SqlType) -> Expr {
+        let format = &self.environment.format;
+        from_text(to_text(expr, SqlType::Numeric(None), format), wanted, format)
+    }
+
+    /// Casts a float to a numeric by the digits that are certainly exact: 15 for a double, 6 for a real.
     fn float_to_numeric(&self, expr: Expr, from: &DataType, wanted: SqlType) -> Expr {
         let format = Format { extra_float_digits: 0, ..(*self.environment.format).clone() };
         let float = if *from == DataType::Float64 { SqlType::Float8 } else { SqlType::Float4 };
@@ -219,7 +264,7 @@ impl Rewrite<'_> {
     fn cast_to_text(&self, cast: Cast, from: &Field) -> Transformed<Expr> {
         let to = cast.field.data_type().clone();
         let target = SqlType::of_field(&cast.field).filter(|target| to == target.arrow());
-        // A boolean's cast is `true`, its output `t`: Arrow's cast is PostgreSQL's.
+        // PostgreSQL casts a boolean to `true`, but outputs it as `t`. Arrow's cast also returns `true`.
         let text = match SqlType::of_field(from) {
             Some(SqlType::Bool) => Expr::Cast(Cast::new(cast.expr, DataType::Utf8)),
             Some(sql_type) => to_text(*cast.expr, sql_type, &self.environment.format),
@@ -231,7 +276,8 @@ impl Rewrite<'_> {
         })
     }
 
-    /// Between timestamptz and what is read off a clock lies the session's time zone. Infinities stay on every way.
+    /// Casts between timestamptz and local times or dates, which depend on the session's time zone. Infinite values
+    /// stay infinite.
     fn zone_cast(&self, cast: Cast, from: &DataType, to: &DataType) -> Result<Transformed<Expr>> {
         let zone = self.zone.as_deref().unwrap_or(UTC);
         let shifted = |time: Expr| timezone().call(vec![lit(zone), time]);
@@ -258,6 +304,9 @@ impl Rewrite<'_> {
         let (left, right) = (binary.left.get_type(schema)?, binary.right.get_type(schema)?);
         let BinaryExpr { left: l, op, right: r } = binary;
         if is_text(&left) && is_text(&right) {
+            if is_comparison(op) && (is_jsonb(&l, schema) || is_jsonb(&r, schema)) {
+                return Ok(Transformed::yes(binary_expr(Key::Jsonb.of(*l)?, op, Key::Jsonb.of(*r)?)));
+            }
             if op == Operator::StringConcat {
                 return Ok(Transformed::yes(called("text_concat", vec![*l, *r])?));
             }
@@ -274,7 +323,6 @@ impl Rewrite<'_> {
             Operator::Minus if left.is_floating() && left == right => return call(float_subtract(), l, r),
             Operator::Multiply if left.is_floating() && left == right => return call(float_multiply(), l, r),
             Operator::Divide if left.is_floating() && left == right => return call(float_divide(), l, r),
-            Operator::Divide if is_decimal(&left) && is_decimal(&right) => return call(numeric_divide(), l, r),
             Operator::Minus if is_timestamp(&left) && is_timestamp(&right) => return call(time_difference(), l, r),
             Operator::Plus if is_timestamp(&left) && is_interval(&right) => {
                 return Ok(Transformed::yes(self.add_interval(time_add(), *l, *r, &left)));
@@ -292,14 +340,14 @@ impl Rewrite<'_> {
                 return Ok(Transformed::yes(called("interval_subtract", vec![*l, *r])?));
             }
             _ if is_comparison(op) && is_interval(&left) && is_interval(&right) => {
-                return Ok(Transformed::yes(binary_expr(ordered(*l), op, ordered(*r))));
+                return Ok(Transformed::yes(binary_expr(Key::Interval.of(*l)?, op, Key::Interval.of(*r)?)));
             }
             _ => {}
         }
         Ok(Transformed::no(Expr::BinaryExpr(BinaryExpr { left: l, op, right: r })))
     }
 
-    /// Days and months are added on the session's clocks, hours to the point in time.
+    /// Adds an interval to a time. Days and months are added in the session's local time, hours to the point in time.
     fn add_interval(&self, function: Arc<ScalarUDF>, time: Expr, interval: Expr, time_type: &DataType) -> Expr {
         let has_changes = self.environment.format.time_zone.fixed_offset_s().is_none();
         let mut arguments = vec![time, interval];
@@ -311,7 +359,7 @@ impl Rewrite<'_> {
 
     fn function(&self, mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
         match function.func.name() {
-            // Of the text that is shown.
+            // A char(n) is measured with its trailing spaces, as it is output.
             "octet_length" => {
                 for argument in &mut function.args {
                     if let Some(length) = char_length(argument, schema) {
@@ -328,11 +376,23 @@ impl Rewrite<'_> {
                 function.args.extend(self.zone.as_deref().map(lit));
                 Ok(Transformed::yes(Expr::ScalarFunction(function)))
             }
+            "to_char" | "to_timestamp" if function.args.len() == 2 => {
+                if function.func.name() == "to_timestamp" || is_timestamptz(&function.args[0].get_type(schema)?) {
+                    function.args.extend(self.zone.as_deref().map(lit));
+                }
+                Ok(Transformed::yes(Expr::ScalarFunction(function)))
+            }
+            "to_jsonb" if function.args.len() == 1 => {
+                let value = self.json_of(std::mem::replace(&mut function.args[0], lit(0)), schema)?;
+                Ok(Transformed::yes(value))
+            }
+            "jsonb_build_array" | "jsonb_build_object" => self.json_of_arguments(function, schema),
+            name if name.starts_with("json") => self.json_arguments(function, schema),
             _ => self.time_function(function, schema),
         }
     }
 
-    /// All arguments as the texts that are shown of them.
+    /// Converts all arguments to the texts that clients would see.
     fn texts_of_arguments(&self, mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
         for argument in &mut function.args {
             let (_, field) = argument.to_field(schema)?;
@@ -349,7 +409,57 @@ impl Rewrite<'_> {
         Ok(Transformed::yes(Expr::ScalarFunction(function)))
     }
 
-    /// The first argument as an array of texts.
+    /// Converts a value to jsonb.
+    fn json_of(&self, value: Expr, schema: &DFSchema) -> Result<Expr> {
+        let (_, field) = value.to_field(schema)?;
+        let null = || Expr::Literal(ScalarValue::Utf8(None), Some((&SqlType::Jsonb.field("lit", true)).into()));
+        Ok(match SqlType::of_field(&field) {
+            _ if field.data_type().is_null() => null(),
+            Some(SqlType::Jsonb) => value,
+            Some(sql_type) => to_json(value, sql_type, &self.environment.format),
+            None => {
+                let message = format!("a value of type {} cannot become a jsonb", field.data_type());
+                return Err(external(SqlError::unsupported(message)));
+            }
+        })
+    }
+
+    /// Converts all arguments to jsonb, except for the keys of an object, which become texts.
+    fn json_of_arguments(&self, mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
+        let has_keys = function.func.name() == "jsonb_build_object";
+        for (place, argument) in function.args.iter_mut().enumerate() {
+            let value = std::mem::replace(argument, lit(0));
+            *argument = if has_keys && place % 2 == 0 {
+                self.cast(Cast::new(Box::new(value), DataType::Utf8), schema)?.data
+            } else {
+                self.json_of(value, schema)?
+            };
+        }
+        Ok(Transformed::yes(Expr::ScalarFunction(function)))
+    }
+
+    /// Normalizes literals in places where a function expects a jsonb. Texts that are not literals are refused there.
+    fn json_arguments(&self, mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
+        let types = function.args.iter().map(|argument| argument.get_type(schema)).collect::<Result<Vec<_>>>()?;
+        let mut changed = false;
+        for place in json_places(&function.func, &types) {
+            let argument = &mut function.args[place];
+            if is_jsonb(argument, schema) {
+                continue;
+            }
+            let is_literal = matches!(argument, Expr::Literal(..) | Expr::Placeholder(_));
+            if !is_literal {
+                let names = types.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+                return plan_err!("function {}({names}) does not exist", function.func.name());
+            }
+            *argument = from_text(std::mem::replace(argument, lit(0)), SqlType::Jsonb, &self.environment.format);
+            changed = true;
+        }
+        let expr = Expr::ScalarFunction(function);
+        Ok(if changed { Transformed::yes(expr) } else { Transformed::no(expr) })
+    }
+
+    /// Converts the first argument to an array of texts.
     fn texts_of_array(&self, mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
         let Some(array) = function.args.first_mut() else {
             return Ok(Transformed::no(Expr::ScalarFunction(function)));
@@ -363,7 +473,7 @@ impl Rewrite<'_> {
         Ok(Transformed::yes(Expr::ScalarFunction(function)))
     }
 
-    /// Points in time are looked at on the session's clocks.
+    /// Converts timestamptz arguments to the session's local time.
     fn shown_in_zone(&self, mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
         let Some(zone) = self.zone.as_deref() else { return Ok(Transformed::no(Expr::ScalarFunction(function))) };
         for argument in &mut function.args {
@@ -374,7 +484,7 @@ impl Rewrite<'_> {
         Ok(Transformed::yes(Expr::ScalarFunction(function)))
     }
 
-    /// `date_trunc`, `date_part` and `extract` look at the session's clocks.
+    /// Evaluates `date_trunc`, `date_part` and `extract` in the session's local time.
     fn time_function(&self, mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
         let Some(zone) = &self.zone else { return Ok(Transformed::no(Expr::ScalarFunction(function))) };
         let name = function.func.name();
@@ -382,7 +492,7 @@ impl Rewrite<'_> {
         if !(truncates || matches!(name, "date_part" | "extract")) || function.args.len() != 2 {
             return Ok(Transformed::no(Expr::ScalarFunction(function)));
         }
-        // Seconds since 1970 are the same everywhere.
+        // The seconds since 1970 do not depend on the time zone.
         let epoch = matches!(&function.args[0], Expr::Literal(ScalarValue::Utf8(Some(part)), _)
             if part.eq_ignore_ascii_case("epoch"));
         if epoch || !is_timestamptz(&function.args[1].get_type(schema)?) {
@@ -395,7 +505,30 @@ impl Rewrite<'_> {
     }
 }
 
-/// A decimal as the nearest float; a constant by its digits.
+/// Rewrites BETWEEN and IN to compare values by their keys.
+fn compared_by(key: Key, mut expr: Expr) -> Result<Expr> {
+    match &mut expr {
+        Expr::Between(between) => {
+            [&mut between.expr, &mut between.low, &mut between.high]
+                .into_iter()
+                .try_for_each(|side| key.replace(side))?;
+        }
+        Expr::InList(list) => {
+            key.replace(&mut list.expr)?;
+            list.list.iter_mut().try_for_each(|item| key.replace(item))?;
+        }
+        _ => {}
+    }
+    Ok(expr)
+}
+
+/// Whether the results of a CASE are jsonb.
+fn is_jsonb_case(case: &Case, schema: &DFSchema) -> bool {
+    let results = case.when_then_expr.iter().map(|(_, result)| result).chain(&case.else_expr);
+    results.into_iter().any(|result| is_jsonb(result, schema))
+}
+
+/// Converts a decimal to the nearest float. Constants are converted while planning.
 fn decimal_to_float(expr: Expr, to: &DataType) -> Expr {
     if let Expr::Literal(ScalarValue::Decimal128(Some(value), _, scale), _) = &expr {
         let double = decimal_to_double(*value, *scale);
@@ -407,9 +540,9 @@ fn decimal_to_float(expr: Expr, to: &DataType) -> Expr {
     if *to == DataType::Float64 { double } else { double_to_real().call(vec![double]) }
 }
 
-/// The length of a char(n) expression.
+/// The length of a char(n) expression; `None` for other types.
 fn char_length(expr: &Expr, schema: &DFSchema) -> Option<u32> {
-    // Only these tell a type beyond Arrow's.
+    // Only these expressions have fields with metadata that names a char(n).
     if !matches!(expr, Expr::Column(_) | Expr::ScalarFunction(_) | Expr::Cast(_) | Expr::Alias(_)) {
         return None;
     }
@@ -419,14 +552,15 @@ fn char_length(expr: &Expr, schema: &DFSchema) -> Option<u32> {
     }
 }
 
-/// Takes the spaces off the end of a constant without a type.
+/// Removes trailing spaces from a constant without a type.
 fn strip(expr: &mut Expr) {
     if let Expr::Literal(ScalarValue::Utf8(Some(text)), _) = expr {
         text.truncate(text.trim_end_matches(' ').len());
     }
 }
 
-/// An operator of texts: a constant beside a char(n) is one, patterns look at its spaces.
+/// Rewrites an operator on a char(n). An untyped constant beside it counts as a char(n), too. Regular expressions are
+/// matched against the value with its trailing spaces.
 fn char_operands(mut left: Box<Expr>, op: Operator, mut right: Box<Expr>, schema: &DFSchema) -> Transformed<Expr> {
     use Operator::{RegexIMatch, RegexMatch, RegexNotIMatch, RegexNotMatch};
     let changed = match op {

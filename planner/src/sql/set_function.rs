@@ -1,5 +1,5 @@
-//! Functions that return rows about chunks: `FROM show_chunks('t', older_than => ...)`. Their arguments are constants,
-//! worked out while planning; their rows are the catalog's (`Relations::rows_of`).
+//! Functions that return rows about chunks, such as `FROM show_chunks('t', older_than => ...)`. Their arguments are
+//! constants, which are evaluated while planning. Their rows come from the catalog (`Relations::rows_of`).
 
 use std::sync::Arc;
 
@@ -15,6 +15,7 @@ use meridian_client::cluster::split::date_time;
 use meridian_proto::{SqlType, TimeUs};
 
 use super::calls::no_such_function;
+use super::environment::Environment;
 use super::errors::external;
 use super::functions::convert::constant;
 use super::operators::Operators;
@@ -25,25 +26,36 @@ use crate::error::SqlError;
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SetFunction {
     ShowChunks,
+    DropChunks,
+    ShowTablespaces,
+    AlterJob,
     ChunkCompressionStats,
     HypertableCompressionStats,
     HypertableDetailedSize,
     ChunksDetailedSize,
 }
 
-/// A call with its arguments worked out.
+/// A call with evaluated arguments.
 #[derive(Clone, Debug)]
 pub(crate) struct SetCall {
     pub function: SetFunction,
-    /// `None`: NULL, or a parameter that has no value yet.
+    /// Name of the table; `None` for NULL, or for a parameter that has no value yet.
     pub relation: Option<String>,
     pub older_than: Option<TimeUs>,
     pub newer_than: Option<TimeUs>,
+    /// Whether `drop_chunks` names the chunks in messages.
+    pub is_verbose: bool,
+    /// All arguments of a function that does not begin with a table.
+    pub values: Vec<ScalarValue>,
+    pub environment: Arc<Environment>,
 }
 
 impl SetFunction {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 8] = [
         Self::ShowChunks,
+        Self::DropChunks,
+        Self::ShowTablespaces,
+        Self::AlterJob,
         Self::ChunkCompressionStats,
         Self::HypertableCompressionStats,
         Self::HypertableDetailedSize,
@@ -57,6 +69,9 @@ impl SetFunction {
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ShowChunks => "show_chunks",
+            Self::DropChunks => "drop_chunks",
+            Self::ShowTablespaces => "show_tablespaces",
+            Self::AlterJob => "alter_job",
             Self::ChunkCompressionStats => "chunk_compression_stats",
             Self::HypertableCompressionStats => "hypertable_compression_stats",
             Self::HypertableDetailedSize => "hypertable_detailed_size",
@@ -64,7 +79,7 @@ impl SetFunction {
         }
     }
 
-    /// Its columns, as TimescaleDB declares them.
+    /// The function's columns, as TimescaleDB declares them.
     pub(crate) fn schema(self) -> SchemaRef {
         use SqlType::{Int8, Text};
         const BEFORE: [&str; 4] = [
@@ -84,7 +99,8 @@ impl SetFunction {
             names.iter().map(|name| (*name, sql_type.clone())).collect()
         };
         let columns = match self {
-            Self::ShowChunks => of(&["show_chunks"], Text),
+            Self::ShowChunks | Self::DropChunks | Self::ShowTablespaces => of(&[self.name()], Text),
+            Self::AlterJob => alter_job_columns(),
             Self::ChunkCompressionStats => [
                 of(&["chunk_schema", "chunk_name", "compression_status"], Text),
                 of(&BEFORE, Int8),
@@ -108,28 +124,65 @@ impl SetFunction {
     }
 }
 
+/// The columns that `alter_job` returns.
+pub(crate) fn alter_job_columns() -> Vec<(&'static str, SqlType)> {
+    vec![
+        ("job_id", SqlType::Int4),
+        ("schedule_interval", SqlType::Interval),
+        ("max_runtime", SqlType::Interval),
+        ("max_retries", SqlType::Int4),
+        ("retry_period", SqlType::Interval),
+        ("scheduled", SqlType::Bool),
+        ("config", SqlType::Jsonb),
+        ("next_start", SqlType::Timestamptz),
+        ("check_config", SqlType::Text),
+        ("fixed_schedule", SqlType::Bool),
+        ("initial_start", SqlType::Timestamptz),
+        ("timezone", SqlType::Text),
+    ]
+}
+
 impl Planning<'_> {
-    /// The rows of a call; `args` has all arguments by position.
+    /// Plans a call. `args` has all arguments by position.
     pub(super) fn set_function(
         &self,
         function: SetFunction,
         args: Vec<Expr>,
     ) -> Result<Arc<dyn TableProvider>, SqlError> {
-        let mut call = SetCall { function, relation: None, older_than: None, newer_than: None };
+        let mut call = SetCall {
+            function,
+            relation: None,
+            older_than: None,
+            newer_than: None,
+            is_verbose: false,
+            values: vec![],
+            environment: Arc::clone(self.environment()),
+        };
         let args = args.into_iter().map(|arg| self.with_values(arg)).collect::<Result<Vec<_>, _>>()?;
         if args.iter().all(Option::is_some) {
             let mut args = args.into_iter().flatten();
+            if function == SetFunction::AlterJob {
+                call.values = args.map(|arg| self.constant(arg)).collect::<Result<_, _>>()?;
+                return self.relations().rows_of(call);
+            }
             let relation = args.next().map(|arg| self.relation_name(function, arg)).transpose()?;
             call.relation = relation.flatten();
             if let Some(relation) = &call.relation
-                && function == SetFunction::ShowChunks
+                && matches!(function, SetFunction::ShowChunks | SetFunction::DropChunks)
             {
                 let time = self.relations().time_type(relation)?;
                 let mut bound = || args.next().map(|arg| self.time_bound(arg, &time)).transpose().map(Option::flatten);
                 (call.older_than, call.newer_than) = (bound()?, bound()?);
+                if function == SetFunction::DropChunks
+                    && let Some(verbose) = args.next()
+                {
+                    let verbose = self.constant(verbose)?.cast_to(&DataType::Boolean)?;
+                    call.is_verbose = verbose == ScalarValue::Boolean(Some(true));
+                }
                 for created in args {
                     if !self.constant(created)?.is_null() {
-                        let message = "created_before and created_after of show_chunks are not supported";
+                        let name = function.name();
+                        let message = format!("created_before and created_after of {name} are not supported");
                         return Err(SqlError::unsupported(message).with_hint("Use older_than and newer_than."));
                     }
                 }
@@ -142,8 +195,8 @@ impl Planning<'_> {
         self.relations().rows_of(call)
     }
 
-    /// The argument with its parameters' values; `None` while they have none.
-    fn with_values(&self, arg: Expr) -> Result<Option<Expr>, SqlError> {
+    /// Replaces the parameters in an argument by their values. `None` if they have no values yet.
+    pub(super) fn with_values(&self, arg: Expr) -> Result<Option<Expr>, SqlError> {
         let mut known = true;
         let arg = arg.transform(|expr| match &expr {
             Expr::Placeholder(placeholder) => match self.value_of(&placeholder.id).map_err(external)? {
@@ -158,19 +211,21 @@ impl Planning<'_> {
         Ok(known.then_some(arg.data))
     }
 
-    /// A `regclass`: a name, or the digits of an OID.
+    /// Evaluates an argument of type `regclass`: a name, or the digits of an OID.
     fn relation_name(&self, function: SetFunction, arg: Expr) -> Result<Option<String>, SqlError> {
         let sql_type = type_of(&arg)?;
         match self.constant(arg)? {
             ScalarValue::Utf8(text) => Ok(text),
             ScalarValue::Int32(oid) => Ok(oid.map(|oid| oid.to_string())),
             ScalarValue::Int64(oid) => Ok(oid.map(|oid| oid.to_string())),
+            ScalarValue::UInt32(oid) => Ok(oid.map(|oid| oid.to_string())),
             value if value.is_null() => Ok(None),
             _ => Err(no_such_function(function.name(), &sql_type)),
         }
     }
 
-    /// A bound of `older_than` or `newer_than` in units of the time column; an interval counts back from now.
+    /// Evaluates `older_than` or `newer_than` in units of the time column. An interval is subtracted from the current
+    /// time.
     fn time_bound(&self, arg: Expr, time: &SqlType) -> Result<Option<TimeUs>, SqlError> {
         let environment = self.environment();
         let integer = |data_type: &DataType| data_type.is_integer();
@@ -201,7 +256,7 @@ impl Planning<'_> {
         })
     }
 
-    /// `now() - interval`, as the time column's type.
+    /// `now() - interval` in the time column's type.
     fn before_now(&self, interval: Expr, time: &SqlType) -> Result<Expr, SqlError> {
         let schema = DFSchema::empty();
         let environment = self.environment();
@@ -216,7 +271,7 @@ impl Planning<'_> {
         Ok(difference.cast_to(&time.arrow(), &schema)?)
     }
 
-    /// Whether PostgreSQL casts it to the time column's type by itself.
+    /// Whether PostgreSQL casts an argument implicitly to the time column's type.
     fn is_time_for(&self, arg: &Expr, time: &SqlType) -> Result<bool, SqlError> {
         let (_, field) = arg.to_field(&DFSchema::empty())?;
         let given = SqlType::of_field(&field);

@@ -1,9 +1,9 @@
-//! SIMILAR TO patterns as regular expressions, by the rules of PostgreSQL's `similar_escape`.
+//! Converts SIMILAR TO patterns to regular expressions by the rules of PostgreSQL's `similar_escape`.
 
 use crate::error::SqlError;
 
-/// `%` is any text, `_` any character; `| * + ? { } ( ) [ ]` mean what they mean in regular expressions; everything
-/// else is itself. The whole text must match.
+/// Converts a pattern. `%` matches any text and `_` any character. `| * + ? { } ( ) [ ]` have the same meaning as in
+/// regular expressions. All other characters match themselves. The whole text must match.
 pub(super) fn similar_to_regex(pattern: &str, escape: Option<char>) -> Result<String, SqlError> {
     let mut regex = String::from("^(?:");
     let mut in_class = false;

@@ -1,13 +1,21 @@
-//! The statements that a session knows. What needs a plan carries sqlparser's tree; everything else is in its final form.
+//! The statements that a session can execute. Queries and expressions are stored as sqlparser's trees, since they are
+//! planned later. Everything else is parsed completely.
 
 use std::sync::{Arc, OnceLock};
 
 use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::copy::CopyOptions;
-use meridian_proto::SqlType;
+use meridian_proto::constraint::Generated;
+use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
+use meridian_proto::{ColumnId, SqlType};
 
+use super::change::Change;
+use super::constraints::ConstraintSpec;
 use super::cut::Cut;
+use super::locking::LockingQuery;
+use super::roles::RoleStatement;
+use super::table_change::TableChange;
 use super::tokens::{Cursor, tokenize};
 use crate::error::SqlError;
 
@@ -16,21 +24,39 @@ use crate::error::SqlError;
 pub enum Statement {
     /// SELECT, VALUES, TABLE, WITH.
     Query(Query),
+    /// SELECT ... FOR UPDATE, FOR SHARE
+    LockingQuery(Arc<LockingQuery>),
     Insert(Arc<Insert>),
+    /// UPDATE, DELETE.
+    Change(Arc<Change>),
+    Truncate {
+        names: Vec<Name>,
+    },
     CopyFrom(Arc<CopyFrom>),
     CopyTo(Arc<CopyTo>),
     CreateTable(Arc<CreateTable>),
+    CreateTableAs(Arc<CreateTableAs>),
     DropTable {
         names: Vec<Name>,
         if_exists: bool,
+        /// Whether foreign keys that refer to the tables are dropped, too.
+        cascade: bool,
     },
     CreateHypertable(Arc<HypertableCall>),
+    ChangeSpace(Arc<SpaceCall>),
+    /// `SET (timescaledb.compress ...)`.
     AlterTable(Arc<AlterTable>),
+    /// Every other ALTER TABLE, and CREATE INDEX.
+    ChangeTable(Arc<TableChange>),
+    CreateObject(Arc<CreateObject>),
+    DropObjects(Arc<DropObjects>),
+    /// Roles, owners and privileges.
+    Role(Arc<RoleStatement>),
     /// CALL of a procedure, as the query that calls it as a function.
     Call(Arc<ast::Query>),
     Begin {
         modes: TransactionModes,
-        /// Written START TRANSACTION, which is told back.
+        /// Whether the statement was written as START TRANSACTION. The command tag repeats that.
         start: bool,
     },
     Commit {
@@ -38,6 +64,15 @@ pub enum Statement {
     },
     Rollback {
         chain: bool,
+    },
+    Savepoint {
+        name: String,
+    },
+    RollbackTo {
+        name: String,
+    },
+    Release {
+        name: String,
     },
     SetTransaction {
         modes: TransactionModes,
@@ -52,11 +87,34 @@ pub enum Statement {
         name: String,
     },
     ShowAll,
-    /// `None`: all.
+    /// Resets one parameter, or all for `None`.
     Reset {
         name: Option<String>,
     },
     DiscardAll,
+    /// A statement that is answered with its tag and has no effect: what it would end or change does not exist here.
+    Nothing {
+        tag: &'static str,
+    },
+    /// LOCK TABLE ... IN ACCESS SHARE MODE
+    LockTables {
+        names: Vec<Name>,
+    },
+    CreateExtension {
+        name: String,
+        if_not_exists: bool,
+    },
+    Declare(Arc<Declare>),
+    Fetch {
+        name: String,
+        direction: Direction,
+        /// Whether the statement is MOVE, which counts the rows instead of sending them.
+        moves: bool,
+    },
+    /// Closes one cursor, or all for `None`.
+    CloseCursor {
+        name: Option<String>,
+    },
     Prepare {
         name: String,
         types: Vec<SqlType>,
@@ -66,7 +124,7 @@ pub enum Statement {
         name: String,
         arguments: Vec<ast::Expr>,
     },
-    /// `None`: all.
+    /// Removes one prepared statement, or all for `None`.
     Deallocate {
         name: Option<String>,
     },
@@ -74,26 +132,27 @@ pub enum Statement {
         options: ExplainOptions,
         statement: Box<Statement>,
     },
-    /// Parsed, and refused when it is its turn.
+    /// A statement that was parsed, but fails with this error when it is executed.
     Refused(SqlError),
 }
 
-/// A query as it was written, and as sqlparser reads it once somebody asks for that: a plan that is known by its text is
-/// used without.
+/// A query as text, with its syntax tree. The text is parsed only when the tree is needed. A query with a cached plan
+/// never needs it.
 #[derive(Clone, Debug)]
 pub struct Query {
-    /// `None`: its plan cannot be known by its text.
+    /// The text, split into shape and constants. `None` if the text has no shape; such a query is planned each time.
     cut: Option<Arc<Cut>>,
     pub(super) tree: Arc<OnceLock<Arc<ast::Query>>>,
 }
 
 impl Query {
-    /// `text`: of this query alone.
+    /// `text` must be the text of this query alone.
     pub(crate) fn read(text: &str, tree: Arc<ast::Query>) -> Self {
         Self { cut: Cut::of(text).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
     }
 
-    /// One that nobody has read. Its shape must be that of a query that was.
+    /// A query whose text was not parsed. A query of the same shape must have been parsed before, which proves the
+    /// syntax valid.
     pub(crate) fn unread(cut: Cut) -> Self {
         Self { cut: Some(Arc::new(cut)), tree: Arc::default() }
     }
@@ -111,7 +170,7 @@ pub struct Name {
 }
 
 impl Name {
-    /// Reads a `regclass`: `name` or `schema.name`, folded to small letters unless quoted.
+    /// Reads a `regclass`: `name` or `schema.name`, in lower case unless quoted.
     pub(crate) fn parse(text: &str) -> Result<Self, SqlError> {
         let invalid = || SqlError::new("42602", format!("invalid name syntax: \"{text}\""));
         let tokens = tokenize(text).map_err(|_| invalid())?;
@@ -125,14 +184,41 @@ impl Name {
 #[derive(Clone, Debug)]
 pub struct Insert {
     pub table: Name,
-    /// Empty: all, in table order.
+    /// Columns in the order of the values; empty for all columns in table order.
     pub columns: Vec<String>,
     pub source: InsertSource,
+    pub conflict: Option<OnConflict>,
+    /// Query of RETURNING over the written rows.
+    pub returning: Option<Arc<ast::Query>>,
+}
+
+/// The action for rows whose key exists already.
+#[derive(Clone, Debug)]
+pub struct OnConflict {
+    pub target: ConflictTarget,
+    /// The new values; `None` for DO NOTHING.
+    pub update: Option<ConflictUpdate>,
+    /// Name that the statement uses for the table.
+    pub shown: String,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ConflictTarget {
+    /// A conflict with any key of the table.
+    Any,
+    Columns(Vec<String>),
+    Constraint(String),
+}
+
+#[derive(Clone, Debug)]
+pub struct ConflictUpdate {
+    pub values: Vec<(String, ast::Expr)>,
+    pub condition: Option<ast::Expr>,
 }
 
 #[derive(Clone, Debug)]
 pub enum InsertSource {
-    /// One row of defaults.
+    /// One row with the defaults of all columns.
     Defaults,
     /// Rows of expressions; `None` is the keyword DEFAULT.
     Values(Vec<Vec<Option<ast::Expr>>>),
@@ -144,6 +230,8 @@ pub struct CopyFrom {
     pub table: Name,
     pub columns: Vec<String>,
     pub options: CopyOptions,
+    /// The condition of WHERE. Rows for which it is not true are skipped.
+    pub condition: Option<Arc<ast::Expr>>,
 }
 
 #[derive(Clone, Debug)]
@@ -152,11 +240,84 @@ pub struct CopyTo {
     pub options: CopyOptions,
 }
 
+/// CREATE TABLE AS and SELECT INTO.
+#[derive(Clone, Debug)]
+pub struct CreateTableAs {
+    pub table: Name,
+    /// Names of the columns; empty for those of the query.
+    pub columns: Vec<String>,
+    pub query: Arc<ast::Query>,
+    pub has_rows: bool,
+    pub if_not_exists: bool,
+}
+
 #[derive(Clone, Debug)]
 pub struct CreateTable {
     pub table: Name,
     pub columns: Vec<Column>,
+    pub constraints: Vec<ConstraintSpec>,
+    /// Sequences of the columns, with the ids that the columns will get.
+    pub sequences: Vec<(ColumnId, Sequence)>,
+    pub generated: Vec<Generated>,
     pub if_not_exists: bool,
+}
+
+/// CREATE VIEW, SEQUENCE or SCHEMA.
+#[derive(Clone, Debug)]
+pub struct CreateObject {
+    pub name: Name,
+    pub kind: NewObject,
+    pub replaces: bool,
+    pub if_not_exists: bool,
+}
+
+#[derive(Clone, Debug)]
+pub enum NewObject {
+    /// A view. `columns` is empty if the names are those of the query.
+    View {
+        query: String,
+        columns: Vec<String>,
+    },
+    Sequence {
+        sequence: Sequence,
+        owner: Option<(Name, String)>,
+    },
+    Schema,
+}
+
+/// DROP VIEW, SEQUENCE, SCHEMA or INDEX.
+#[derive(Clone, Debug)]
+pub struct DropObjects {
+    pub kind: Dropped,
+    pub names: Vec<Name>,
+    pub if_exists: bool,
+    pub cascade: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Dropped {
+    View,
+    Sequence,
+    Schema,
+    Index,
+}
+
+impl Dropped {
+    /// The word for this kind of object in statements and messages.
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::View => "view",
+            Self::Sequence => "sequence",
+            Self::Schema => "schema",
+            Self::Index => "index",
+        }
+    }
+
+    #[must_use]
+    pub fn parse(word: &str) -> Option<Self> {
+        [Self::View, Self::Sequence, Self::Schema, Self::Index].into_iter().find(|kind| kind.word() == word)
+    }
 }
 
 /// `ALTER TABLE ... SET (timescaledb.compress ...)`.
@@ -167,7 +328,7 @@ pub struct AlterTable {
     pub options: CompressionOptions,
 }
 
-/// As written.
+/// Options of compression, as written.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CompressionOptions {
     pub compress: bool,
@@ -178,15 +339,15 @@ pub struct CompressionOptions {
 /// A call of `create_hypertable` or `create_distributed_hypertable`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HypertableCall {
-    /// Its name, which is the name of the column, too.
+    /// Name of the function, which is also the name of the result's column.
     pub function: &'static str,
-    /// `SELECT * FROM f(...)` gives columns, `SELECT f(...)` one record.
+    /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
     pub as_table: bool,
-    /// The form with `by_range` answers (hypertable_id, created) only.
+    /// Whether the call has the form with `by_range`, which returns only (hypertable_id, created).
     pub generalized: bool,
     pub table: Name,
     pub time_column: String,
-    /// Column, and partitions if said.
+    /// Columns for partitioning by hash, each with its number of partitions if that was given.
     pub space: Vec<(String, Option<u32>)>,
     pub interval: Option<ChunkInterval>,
     pub replication_factor: Option<i64>,
@@ -195,11 +356,28 @@ pub struct HypertableCall {
     pub migrate_data: bool,
 }
 
+/// A call of `add_dimension` or `set_number_partitions`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SpaceCall {
+    pub function: &'static str,
+    /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
+    pub as_table: bool,
+    /// Whether the call has the form with `by_hash`, which returns only (dimension_id, created).
+    pub generalized: bool,
+    pub table: Name,
+    /// Column of the new dimension; `None` for `set_number_partitions`.
+    pub added: Option<String>,
+    /// Dimension that gets another number of partitions; `None` for the only one.
+    pub dimension: Option<String>,
+    pub partitions: u32,
+    pub if_not_exists: bool,
+}
+
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ChunkInterval {
-    /// An INTERVAL.
+    /// An INTERVAL, in microseconds.
     Us(i64),
-    /// An integer: microseconds for a timestamp dimension, units for an integer one.
+    /// An integer: microseconds for a timestamp dimension, the column's own units for an integer dimension.
     Integer(i64),
 }
 
@@ -218,7 +396,7 @@ pub enum Isolation {
 }
 
 impl Isolation {
-    /// As `SHOW transaction_isolation` prints it.
+    /// The name that `SHOW transaction_isolation` prints.
     #[must_use]
     pub fn name(self) -> &'static str {
         match self {
@@ -236,7 +414,7 @@ impl Isolation {
             .find(|level| level.name().eq_ignore_ascii_case(name.trim()))
     }
 
-    /// Whether a transaction keeps its first snapshot.
+    /// Whether all statements of a transaction read its first snapshot.
     #[must_use]
     pub fn keeps_snapshot(self) -> bool {
         matches!(self, Self::RepeatableRead | Self::Serializable)
@@ -247,6 +425,27 @@ impl Isolation {
 pub enum SetValue {
     Default,
     Value(String),
+}
+
+#[derive(Clone, Debug)]
+pub struct Declare {
+    pub name: String,
+    /// Whether the cursor can move backwards.
+    pub scrolls: bool,
+    /// Whether the cursor outlives its transaction.
+    pub holds: bool,
+    pub query: Query,
+}
+
+/// The movement of a cursor, which determines the rows that it returns.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Direction {
+    /// Moves by that number of rows, and returns all of them. Negative numbers move backwards.
+    Forward(i64),
+    /// Moves to the row with that number, and returns it. Negative numbers count from the end.
+    Absolute(i64),
+    /// Moves to the row at that distance, and returns it.
+    Relative(i64),
 }
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

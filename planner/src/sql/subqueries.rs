@@ -1,6 +1,6 @@
-//! Scalar subqueries give one row. DataFusion joins them to the rows of their query, and takes those of the second row
-//! as more rows; this rule, after all others, makes each that may have several rows an aggregate that remembers whether
-//! there was a second one, and looks at it where the value is used.
+//! Scalar subqueries must return a single row. DataFusion joins them to the outer rows, so a second row would duplicate
+//! an outer row. This rule runs after all others. A subquery that may return several rows becomes an aggregate that
+//! notes a second row. The query fails where the subquery's value is used.
 
 use std::sync::Arc;
 
@@ -33,13 +33,13 @@ fn rewrite_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         let rewritten = expr.transform_up(rewrite)?;
         Ok(rewritten.update_data(|expr| name.restore(expr)))
     })?;
-    // Always: what changed may lie below.
+    // Recomputed for every node, since its inputs may have changed.
     plan.map_data(LogicalPlan::recompute_schema)
 }
 
 fn rewrite(expr: Expr) -> Result<Transformed<Expr>> {
     match expr {
-        // With several columns it is refused by name later.
+        // A subquery with several columns is refused later, with its own error.
         Expr::ScalarSubquery(subquery)
             if subquery.subquery.schema().fields().len() == 1 && !has_one_row(&subquery.subquery) =>
         {
@@ -54,14 +54,15 @@ fn guarded(subquery: Subquery) -> Result<Subquery> {
     let value = Expr::Column(Column::from((qualifier, field)));
     let mut plan = LogicalPlanBuilder::from(Arc::clone(&subquery.subquery));
     if subquery.outer_ref_columns.is_empty() {
-        // A third row tells nothing new. Of a correlated one each outer row has its own.
+        // Two rows are enough to detect the error. A correlated subquery gets no limit, since it would apply to the
+        // rows of all outer rows together.
         plan = plan.limit(0, Some(2))?;
     }
     let plan = plan.aggregate(Vec::<Expr>::new(), vec![up_to_two(value)])?.build()?;
     Ok(Subquery { subquery: Arc::new(plan), ..subquery })
 }
 
-/// Whether a plan surely has no second row. (`LogicalPlan::max_rows` counts none for `SELECT 1`.)
+/// Whether a plan certainly returns at most one row. `LogicalPlan::max_rows` does not know that for `SELECT 1`.
 fn has_one_row(plan: &LogicalPlan) -> bool {
     match plan {
         LogicalPlan::EmptyRelation(_) => true,

@@ -1,14 +1,16 @@
-//! A statement text as tokens: cut into statements, walked by hand where sqlparser does not know a form, and the way
-//! back from a token to its place in the text, which errors name.
+//! Tokens of a statement's text. They are split into statements, and parsed by hand where sqlparser does not know a
+//! form. Errors name a token's position in the text.
 
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError};
 
 use crate::error::SqlError;
 
-/// Operators in one expression. Each nests the tree by one, and later passes walk it recursively.
+/// Maximum number of operators in one expression. Each of them adds a level to the tree, which later passes traverse
+/// recursively.
 const OPERATORS_MAX: usize = 2000;
-/// Those of one sum, product or concatenation. The time to find the type of one grows with the third power.
+/// Maximum number of operators in one sum, product or concatenation. The time to find its type grows with the third
+/// power of that number.
 const ARITHMETIC_MAX: usize = 250;
 
 /// The tokens of a text, without white space and comments.
@@ -17,6 +19,11 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
         .tokenize_with_location()
         .map_err(|error| tokenizer_error(text, &error))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    if let Some(token) = tokens.iter().find(|token| is_hexadecimal_number(text, token)) {
+        let number = slice(text, token, token);
+        let message = format!("trailing junk after numeric literal at or near \"{number}\"");
+        return Err(SqlError::new("42601", message).with_position(position_of(text, token.span.start)));
+    }
     if tokens.iter().any(|token| sign_at_end(&token.token).is_some()) {
         tokens = tokens.into_iter().flat_map(apart).collect();
     }
@@ -24,11 +31,18 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     Ok(tokens)
 }
 
-/// With one of these, an operator may end in a sign.
+/// Whether a token is a hexadecimal number such as `0x1F`, which PostgreSQL accepts from version 16 on. `x'1F'` is a
+/// bit string instead.
+fn is_hexadecimal_number(text: &str, token: &TokenWithSpan) -> bool {
+    matches!(token.token, Token::HexStringLiteral(_)) && text[offset_of(text, token.span.start)..].starts_with('0')
+}
+
+/// An operator may end in a plus or minus sign only if it contains one of these characters.
 const SIGN_FRIENDS: &[char] = &['~', '!', '@', '#', '%', '^', '&', '|', '`', '?'];
 
-/// The operator before the sign, and the sign, where PostgreSQL tells the two apart: `v>-5`
-/// (<https://www.postgresql.org/docs/15/sql-syntax-lexical.html#SQL-SYNTAX-OPERATORS>).
+/// Splits an operator that ends in a sign, as PostgreSQL does for `v>-5`
+/// (<https://www.postgresql.org/docs/15/sql-syntax-lexical.html#SQL-SYNTAX-OPERATORS>). Returns the operator without
+/// the sign, and the sign.
 fn sign_at_end(token: &Token) -> Option<(&str, Token)> {
     let Token::CustomBinaryOperator(name) = token else { return None };
     if name.contains(SIGN_FRIENDS) {
@@ -52,7 +66,7 @@ fn apart(token: TokenWithSpan) -> Vec<TokenWithSpan> {
     parts
 }
 
-/// Cuts at semicolons; empty statements are left out.
+/// Splits tokens at semicolons. Empty statements are dropped.
 pub(crate) fn split(tokens: Vec<TokenWithSpan>) -> Vec<Vec<TokenWithSpan>> {
     let pieces = tokens.split(|token| token.token == Token::SemiColon);
     pieces.filter(|piece| !piece.is_empty()).map(<[TokenWithSpan]>::to_vec).collect()
@@ -87,11 +101,11 @@ fn too_complex(detail: String) -> SqlError {
     SqlError::new("54001", "statement is too complex").with_detail(detail)
 }
 
-/// Of what stands between two parentheses and commas.
+/// Numbers of operators since the last parenthesis or comma.
 #[derive(Clone, Copy, Default)]
 struct Operators {
     all: usize,
-    /// Since the last that makes a condition.
+    /// Number of operators since the last comparison, AND, OR or the like.
     arithmetic: usize,
 }
 
@@ -122,7 +136,7 @@ fn is_operator(token: &Token) -> bool {
         || matches!(token, Arrow | LongArrow | CustomBinaryOperator(_))
 }
 
-/// Byte offset of a location; the end of the text when it lies behind it, or is unknown.
+/// The byte offset of a location; the length of the text if the location is unknown or after the end.
 pub(crate) fn offset_of(text: &str, location: Location) -> usize {
     if location.line == 0 {
         return text.len();
@@ -139,18 +153,18 @@ pub(crate) fn offset_of(text: &str, location: Location) -> usize {
     line_start + line.char_indices().nth(column).map_or(line.len(), |(offset, _)| offset)
 }
 
-/// PostgreSQL's position: characters from 1.
+/// The position in PostgreSQL's errors, in characters from 1.
 pub(crate) fn position_of(text: &str, location: Location) -> usize {
     text[..offset_of(text, location)].chars().count() + 1
 }
 
-/// The text between two tokens, both included.
+/// The text from the first token to the last, both included.
 pub(crate) fn slice<'a>(text: &'a str, first: &TokenWithSpan, last: &TokenWithSpan) -> &'a str {
     let (start, end) = (offset_of(text, first.span.start), offset_of(text, last.span.end));
     text.get(start..end).unwrap_or("").trim()
 }
 
-/// `syntax error at or near "x"`, or `at end of input`.
+/// A syntax error with PostgreSQL's message: `syntax error at or near "x"`, or `at end of input`.
 pub(crate) fn syntax_error(text: &str, token: Option<&TokenWithSpan>) -> SqlError {
     match token.filter(|token| token.token != Token::EOF) {
         Some(token) => {
@@ -181,7 +195,7 @@ fn tokenizer_error(text: &str, error: &TokenizerError) -> SqlError {
     SqlError::new("42601", format!("{what} at or near \"{near}\"")).with_position(position_of(text, error.location))
 }
 
-/// Walks the tokens of one statement.
+/// Reads the tokens of one statement in order.
 pub(crate) struct Cursor<'a> {
     pub text: &'a str,
     tokens: &'a [TokenWithSpan],
@@ -215,7 +229,7 @@ impl<'a> Cursor<'a> {
         self.next >= self.tokens.len()
     }
 
-    /// `syntax error` at the next token.
+    /// A syntax error at the next token.
     pub(crate) fn error(&self) -> SqlError {
         syntax_error(self.text, self.tokens.get(self.next))
     }
@@ -235,7 +249,7 @@ impl<'a> Cursor<'a> {
         found
     }
 
-    /// All of them in this order, or none.
+    /// Skips the words if all of them follow in this order; else skips none.
     pub(crate) fn eat_words(&mut self, words: &[&str]) -> bool {
         let found = words.iter().enumerate().all(|(ahead, word)| self.is_word_at(ahead, word));
         self.next += if found { words.len() } else { 0 };
@@ -260,7 +274,7 @@ impl<'a> Cursor<'a> {
         if self.is_end() { Ok(()) } else { Err(self.error()) }
     }
 
-    /// An identifier, folded to small letters unless quoted.
+    /// Reads an identifier, in lower case unless quoted.
     pub(crate) fn identifier(&mut self) -> Result<String, SqlError> {
         match self.peek() {
             Some(Token::Word(word)) => {
@@ -271,7 +285,7 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// A string literal.
+    /// Reads a string literal.
     pub(crate) fn string(&mut self) -> Option<String> {
         let text = match self.peek() {
             Some(
@@ -284,7 +298,7 @@ impl<'a> Cursor<'a> {
         Some(text)
     }
 
-    /// `name` or `schema.name`.
+    /// Reads `name` or `schema.name`.
     pub(crate) fn qualified(&mut self) -> Result<(Option<String>, String), SqlError> {
         let first = self.identifier()?;
         if self.eat(&Token::Period) {
@@ -293,7 +307,7 @@ impl<'a> Cursor<'a> {
         Ok((None, first))
     }
 
-    /// Tokens up to the parenthesis that closes the one just eaten; that one is eaten too.
+    /// Returns the tokens up to the parenthesis that closes the last one read, and skips that parenthesis, too.
     pub(crate) fn up_to_close(&mut self) -> Result<&'a [TokenWithSpan], SqlError> {
         let (start, mut depth) = (self.next, 1);
         while let Some(token) = self.advance() {

@@ -1,4 +1,4 @@
-//! Type names as written, to our types.
+//! Converts type names in statements to our types.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use meridian_proto::modifier::{DIGITS_MAX, Fields, Modifier};
 
 use crate::error::SqlError;
 
-/// The schema of rows that a gateway makes itself.
+/// The schema of rows that a gateway creates itself.
 pub(crate) fn row_schema(columns: &[(&str, SqlType)]) -> SchemaRef {
     let field = |(name, sql_type): &(&str, SqlType)| sql_type.field(name, true);
     Arc::new(Schema::new(columns.iter().map(field).collect::<Vec<_>>()))
@@ -18,7 +18,7 @@ pub(crate) fn row_schema(columns: &[(&str, SqlType)]) -> SchemaRef {
 const NUMERIC_DIGITS_MAX: u64 = 38;
 const VARCHAR_LENGTH_MAX: u64 = 10_485_760;
 
-/// The SQL type of a type name.
+/// The SQL type for a type name.
 pub(crate) fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
     Ok(match data_type {
         DataType::Bool | DataType::Boolean => SqlType::Bool,
@@ -57,7 +57,8 @@ pub(crate) fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
                 .with_hint("Leave out the digits: arrays keep microseconds."));
         }
         DataType::Array(ArrayElemTypeDef::SquareBracket(element, _)) => match sql_type(element)? {
-            // PostgreSQL does not tell int[][] from int[] either, but its values may have any number of dimensions.
+            // PostgreSQL does not distinguish int[][] from int[] either, but its values may have any number of
+            // dimensions.
             SqlType::Array(_) => return Err(SqlError::unsupported("arrays of several dimensions are not supported")),
             element => SqlType::Array(Box::new(element)),
         },
@@ -133,7 +134,7 @@ fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlE
     }
 }
 
-/// The type modifier of a time type's name.
+/// The modifier in the name of a time type, such as a number of digits.
 pub(crate) fn modifier(data_type: &DataType) -> Result<Option<Modifier>, SqlError> {
     let of = |digits: &Option<u64>| digits.map(|digits| Modifier::Digits(kept_digits(digits)));
     Ok(match data_type {
@@ -147,7 +148,7 @@ pub(crate) fn modifier(data_type: &DataType) -> Result<Option<Modifier>, SqlErro
     })
 }
 
-/// PostgreSQL takes more digits than there are for the most that it has.
+/// The number of digits in a time type. A number above the maximum counts as the maximum, as in PostgreSQL.
 fn kept_digits(digits: u64) -> u8 {
     u8::try_from(digits).unwrap_or(DIGITS_MAX).min(DIGITS_MAX)
 }
@@ -156,7 +157,7 @@ fn interval_fields(name: &str) -> Result<Fields, SqlError> {
     Fields::parse(name).ok_or_else(|| SqlError::new("42601", format!("syntax error at or near \"{name}\"")))
 }
 
-/// The field of a cast to a type of that name.
+/// The field that a cast to this type produces.
 pub(crate) fn cast_field(data_type: &DataType) -> Result<Field, SqlError> {
     let field = sql_type(data_type)?.field("cast", true);
     Ok(match modifier(data_type)? {

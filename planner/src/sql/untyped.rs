@@ -1,18 +1,20 @@
-//! Literals without a type in BETWEEN, IN and UNION, among the results of CASE and the arguments of COALESCE and its kin
-//! are read as what they stand beside, as beside an operator. DataFusion would find a type that both can be brought into:
-//! of a time and a text one that has no infinity. And what has to be a boolean is one.
+//! Types of untyped literals in BETWEEN, IN and UNION, in the results of CASE, and in the arguments of COALESCE and
+//! similar functions. They get the type of the values beside them, as with operators. DataFusion would instead convert
+//! both sides to a common type. For a time and a text that type has no infinity. The rule also refuses values of other
+//! types where a boolean is required.
 
 use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::{Case, InList};
+use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
+use datafusion::logical_expr::expr::{Case, InList, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projection, Union};
+use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, Projection, Union};
 use datafusion::optimizer::AnalyzerRule;
+use meridian_hyperfunctions::array_places;
 use meridian_proto::SqlType;
 
 use super::comparisons::{base_name, known_type};
@@ -20,6 +22,7 @@ use super::environment::Environment;
 use super::errors::external;
 use super::floats::COMMON_TYPE_FUNCTIONS;
 use super::functions::convert::constant;
+use super::functions::untyped::untyped_literal;
 use super::values::common_type;
 use crate::error::SqlError;
 
@@ -54,14 +57,14 @@ impl Untyped {
         if plan.transformed { plan.map_data(LogicalPlan::recompute_schema) } else { Ok(plan) }
     }
 
-    /// Literals in the select lists of a union.
+    /// Reads the untyped literals in the select lists of a UNION.
     fn union(&self, mut union: Union) -> Result<Transformed<LogicalPlan>> {
         let mut changed = false;
         for column in 0..union.schema.fields().len() {
             changed |= self.union_column(&mut union.inputs, column)?;
         }
         if changed {
-            // The first one's types are those of the union.
+            // The UNION gets the types of its first input, so it is rebuilt.
             union = Union::try_new_with_loose_types(union.inputs)?;
         }
         Ok(marked_plan(LogicalPlan::Union(union), changed))
@@ -70,10 +73,10 @@ impl Untyped {
     fn union_column(&self, inputs: &mut [Arc<LogicalPlan>], column: usize) -> Result<bool> {
         let types = inputs.iter().filter(|input| selected(input, column).is_none_or(|expr| !is_untyped(expr)));
         let types: Option<Vec<SqlType>> = types.map(|input| SqlType::of_field(input.schema().field(column))).collect();
-        // A type of DataFusion's own.
+        // One of the types exists only in DataFusion.
         let Some(types) = types else { return Ok(false) };
-        let is_text = |sql_type: &SqlType| sql_type.arrow() == DataType::Utf8;
-        // Whatever else does not meet is told of when types are coerced.
+        let is_text = |sql_type: &SqlType| sql_type.arrow() == DataType::Utf8 && *sql_type != SqlType::Jsonb;
+        // Only texts beside other types are refused here. All other mismatches are reported when types are coerced.
         let has_texts = types.iter().any(is_text) && !types.iter().all(is_text);
         let wanted = match common_type(types.into_iter(), "UNION") {
             Ok(wanted) => wanted.and_then(read_as),
@@ -97,6 +100,9 @@ impl Untyped {
     }
 
     fn expr(&self, expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+        if let Some(literal) = untyped_literal(&expr) {
+            return Ok(Transformed::yes(literal.clone()));
+        }
         match expr {
             Expr::Between(mut between) if is_untyped(&between.low) || is_untyped(&between.high) => {
                 let Some(wanted) = wanted_beside(&between.expr, schema) else {
@@ -110,7 +116,8 @@ impl Untyped {
                 let typed = std::iter::once(expr.as_ref()).chain(&list);
                 let wanted = match wanted_among(typed, "IN", schema) {
                     Ok(wanted) => wanted,
-                    // Numbers and times that are compared one by one.
+                    // The values have no common type. The literals get the type of the left side, with which they are
+                    // compared one by one.
                     Err(_) => wanted_beside(&expr, schema),
                 };
                 let changed = self.read_all(list.iter_mut(), wanted.as_ref())?;
@@ -138,11 +145,26 @@ impl Untyped {
                 let changed = self.read_all(function.args.iter_mut(), wanted.as_ref())?;
                 Ok(marked(Expr::ScalarFunction(function), changed))
             }
+            Expr::ScalarFunction(function) if function.func.name().starts_with("json") => self.arrays(function, schema),
             expr => {
                 check_booleans(&expr, schema)?;
                 Ok(Transformed::no(expr))
             }
         }
+    }
+
+    /// Reads untyped literals where a jsonb function expects arrays.
+    fn arrays(&self, mut function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
+        let types = function.args.iter().map(|argument| argument.get_type(schema)).collect::<Result<Vec<_>>>()?;
+        let places = array_places(&function.func, &types);
+        for place in &places {
+            if !is_untyped(&function.args[*place]) {
+                let names = types.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
+                return plan_err!("function {}({names}) does not exist", function.func.name());
+            }
+            self.read(&mut function.args[*place], &SqlType::Array(Box::new(SqlType::Text)))?;
+        }
+        Ok(marked(Expr::ScalarFunction(function), !places.is_empty()))
     }
 
     fn case(&self, case: &mut Case, schema: &DFSchema) -> Result<bool> {
@@ -162,7 +184,7 @@ impl Untyped {
         Ok(changed)
     }
 
-    /// Reads the literals among them; whether there were any.
+    /// Reads the untyped literals among the expressions as values of `wanted`. Returns whether there were any.
     fn read_all<'a>(&self, exprs: impl Iterator<Item = &'a mut Expr>, wanted: Option<&SqlType>) -> Result<bool> {
         let Some(wanted) = wanted else { return Ok(false) };
         let mut changed = false;
@@ -190,7 +212,7 @@ fn marked(expr: Expr, changed: bool) -> Transformed<Expr> {
     if changed { Transformed::yes(expr) } else { Transformed::no(expr) }
 }
 
-/// What has to be a boolean, and is of another type.
+/// Fails if an expression of another type stands where a boolean is required.
 fn check_booleans(expr: &Expr, schema: &DFSchema) -> Result<()> {
     match expr {
         Expr::Not(inner) => check_boolean(inner, "NOT", schema),
@@ -218,8 +240,8 @@ fn check_boolean(expr: &Expr, what: &str, schema: &DFSchema) -> Result<()> {
     }
 }
 
-/// The type that literals among these have: the common one of the others. `None`: texts stay texts. 42804 where the others
-/// have none.
+/// The type for the untyped literals among the expressions: the common type of the others. `None` if literals stay
+/// texts. Fails with 42804 if the others have no common type.
 fn wanted_among<'a>(
     exprs: impl Iterator<Item = &'a Expr> + Clone,
     what: &str,
@@ -232,7 +254,7 @@ fn wanted_among<'a>(
     for expr in exprs.filter(|expr| !is_untyped(expr)) {
         match known_type(expr, schema) {
             Some(sql_type) => known.push(sql_type),
-            // A parameter, or a type of DataFusion's own: it is left to the rules that follow.
+            // A parameter, or a type that only DataFusion has. Later rules decide.
             None => return Ok(None),
         }
     }
@@ -240,9 +262,10 @@ fn wanted_among<'a>(
     Ok(common.and_then(read_as))
 }
 
-/// What a literal is read as where a value of this type is wanted; `None`: it stays a text.
+/// The type as which a literal is read where `sql_type` is expected; `None` if it stays a text.
 fn read_as(sql_type: SqlType) -> Option<SqlType> {
     match sql_type {
+        SqlType::Jsonb => Some(SqlType::Jsonb),
         sql_type if sql_type.arrow() == DataType::Utf8 => None,
         // A literal may have more digits than the column.
         SqlType::Numeric(_) => Some(SqlType::Numeric(None)),
@@ -250,7 +273,7 @@ fn read_as(sql_type: SqlType) -> Option<SqlType> {
     }
 }
 
-/// What a plan's select list has in this place.
+/// The expression in a plan's select list at this position.
 fn selected(plan: &LogicalPlan, column: usize) -> Option<&Expr> {
     match plan {
         LogicalPlan::Projection(projection) => match projection.expr.get(column)? {
@@ -265,7 +288,7 @@ fn is_untyped(expr: &Expr) -> bool {
     matches!(expr, Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _))
 }
 
-/// `None`: texts stay texts.
+/// The type for literals beside an expression; `None` if they stay texts.
 fn wanted_beside(expr: &Expr, schema: &DFSchema) -> Option<SqlType> {
     known_type(expr, schema).and_then(read_as)
 }

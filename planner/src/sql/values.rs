@@ -1,6 +1,6 @@
-//! VALUES lists of several rows: each column gets the one type that PostgreSQL would find for it
-//! (<https://www.postgresql.org/docs/15/typeconv-union-case.html>), as casts in the query's tree. DataFusion wants the
-//! rows to agree in all that is noted on their fields, which `1.0::float8` and `2.0` do not.
+//! VALUES lists with several rows. Each column gets the type that PostgreSQL would choose
+//! (<https://www.postgresql.org/docs/15/typeconv-union-case.html>), by casts in the query's tree. DataFusion requires
+//! equal field metadata in all rows, which `1.0::float8` and `2.0` do not have.
 
 use std::ops::ControlFlow;
 
@@ -11,12 +11,14 @@ use datafusion::sql::sqlparser::ast::{self, CastKind, SetExpr, VisitMut, Visitor
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 use meridian_proto::SqlType;
-use meridian_proto::types::NUMERIC_UNLIMITED;
 
 use super::comparisons::base_name;
 use crate::error::SqlError;
 
-/// Plans one cell without any columns in sight. `None`: it needs some.
+/// Maximum precision of a numeric with limits.
+const DIGITS_MAX: i16 = 38;
+
+/// Plans one value of a VALUES list without any input columns; `None` if it needs columns.
 pub(super) type PlanCell<'a> = &'a dyn Fn(&ast::Expr) -> Option<Expr>;
 
 /// Gives each column of each VALUES list in `query` one type.
@@ -79,7 +81,7 @@ impl Unifier<'_> {
         }
         let has_untyped = types.iter().any(Option::is_none);
         let wanted = match common_type(types.into_iter().flatten(), "VALUES")? {
-            // The length is that of the typed ones; it would cut the others.
+            // The typed values determine the length, which would truncate the untyped ones.
             Some(SqlType::Varchar(Some(_))) if has_untyped => SqlType::Varchar(None),
             Some(SqlType::Char(_)) | None if has_untyped => SqlType::Text,
             wanted => wanted.unwrap_or(SqlType::Text),
@@ -90,7 +92,6 @@ impl Unifier<'_> {
                 kind: CastKind::Cast,
                 expr: Box::new(row.content[column].clone()),
                 data_type: wanted.clone(),
-                array: false,
                 format: None,
             };
         }
@@ -103,7 +104,8 @@ fn data_type(sql_type: &SqlType) -> Option<ast::DataType> {
     Parser::new(&PostgreSqlDialect {}).try_with_sql(&text).ok()?.parse_data_type().ok()
 }
 
-/// The type that values of these types meet in; `None` when there is none. 42804 when they cannot.
+/// The type to which values of all these types are converted; `None` if there are no types. Fails with 42804 if there
+/// is no common type.
 pub(super) fn common_type(types: impl Iterator<Item = SqlType>, what: &str) -> Result<Option<SqlType>, SqlError> {
     let mut common: Option<SqlType> = None;
     for next in types {
@@ -134,7 +136,7 @@ fn meet(left: &SqlType, right: &SqlType) -> Option<SqlType> {
         return Some(if a > b { left.clone() } else { right.clone() });
     }
     match (left, right) {
-        // Of one type with several lengths: the type without length. Text is what any of them becomes.
+        // Two varchars become a varchar without length. Any other mix of text types becomes text.
         (SqlType::Varchar(_), SqlType::Varchar(_)) => Some(SqlType::Varchar(None)),
         (
             SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_),
@@ -165,19 +167,23 @@ fn time_rank(sql_type: &SqlType) -> Option<u8> {
     })
 }
 
-/// Room for the digits of both before and behind the point.
+/// A numeric with room for the digits of both types, before and after the decimal point.
 fn wider_numeric(left: &SqlType, right: &SqlType) -> SqlType {
+    const UNLIMITED: SqlType = SqlType::Numeric(None);
+    if *left == UNLIMITED || *right == UNLIMITED {
+        return UNLIMITED;
+    }
     let limits = |sql_type: &SqlType| match sql_type {
         SqlType::Int2 => (5, 0),
         SqlType::Int4 => (10, 0),
         SqlType::Int8 => (19, 0),
         SqlType::Numeric(Some((precision, scale))) => (i16::from(*precision), i16::from(*scale)),
-        _ => (i16::from(NUMERIC_UNLIMITED.0), i16::from(NUMERIC_UNLIMITED.1)),
+        _ => (19, 0),
     };
     let ((p1, s1), (p2, s2)) = (limits(left), limits(right));
     let scale = s1.max(s2);
-    let precision = ((p1 - s1).max(p2 - s2) + scale).min(38);
-    SqlType::Numeric(Some((precision as u8, scale as i8)))
+    let precision = (p1 - s1).max(p2 - s2) + scale;
+    if precision > DIGITS_MAX { UNLIMITED } else { SqlType::Numeric(Some((precision as u8, scale as i8))) }
 }
 
 #[cfg(test)]

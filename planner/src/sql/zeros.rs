@@ -1,6 +1,6 @@
-//! Zero equals minus zero, as IEEE 754 and PostgreSQL have it, also where values are told apart by their bits or their
-//! order instead of being compared: in IN lists, in groups, in DISTINCT and in windows. There a float has zero added, which
-//! makes one zero of the two.
+//! Makes zero equal minus zero, as in IEEE 754 and PostgreSQL. Comparisons do that already. But IN lists, groups,
+//! DISTINCT and windows distinguish values by their bits or their order. There zero is added to each float, which turns
+//! minus zero into zero.
 
 use std::sync::Arc;
 
@@ -14,10 +14,10 @@ use datafusion::logical_expr::{
     Aggregate, BinaryExpr, Distinct, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Operator, binary_expr, lit,
 };
 
-/// Elements of a list that are compared one by one at most; a longer one with parameters is left as it is.
+/// Length up to which an IN list with parameters becomes single comparisons. Longer lists are not changed.
 const COMPARED_MAX: usize = 64;
 
-/// The plan with one zero in its groups or distinct rows.
+/// Removes minus zeros from the groups or distinct rows of a plan.
 pub(super) fn of_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     match plan {
         LogicalPlan::Aggregate(aggregate) => of_groups(aggregate),
@@ -60,7 +60,7 @@ fn of_rows(input: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     LogicalPlanBuilder::from(input).project(columns)?.distinct()?.build().map(Transformed::yes)
 }
 
-/// The expression with one zero wherever it tells values apart.
+/// Rewrites an expression so that both zeros are treated as equal.
 pub(super) fn of_expr(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     let changed = match &mut expr {
         Expr::InList(list) if is_float(&list.expr, schema) => {
@@ -79,7 +79,7 @@ pub(super) fn of_expr(mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
     if changed { Transformed::yes(expr) } else { Transformed::no(expr) }
 }
 
-/// Each zero among the literals stands for both.
+/// Adds the other zero to a list that has only one of the two.
 fn add_zeros(InList { list, .. }: &mut InList) -> bool {
     let signs: Vec<bool> = list.iter().filter_map(zero_sign).collect();
     let missing: Vec<_> = [false, true].into_iter().filter(|sign| !signs.is_empty() && !signs.contains(sign)).collect();
@@ -87,7 +87,7 @@ fn add_zeros(InList { list, .. }: &mut InList) -> bool {
     !missing.is_empty()
 }
 
-/// What is not known yet may be a zero.
+/// Rewrites an IN list as single comparisons, since a value that is not known yet may be a zero.
 fn comparisons(InList { expr, list, negated }: &InList) -> Expr {
     let (compare, join): (_, fn(_) -> _) =
         if *negated { (Operator::NotEq, conjunction) } else { (Operator::Eq, disjunction) };
@@ -95,7 +95,7 @@ fn comparisons(InList { expr, list, negated }: &InList) -> Expr {
     join(compared).unwrap_or_else(|| lit(*negated))
 }
 
-/// Whether a literal that is zero is a negative one; `None` for others.
+/// Whether a zero literal is negative; `None` if the literal is not zero.
 fn zero_sign(expr: &Expr) -> Option<bool> {
     let Expr::Literal(value, _) = expr else { return None };
     match value {
@@ -109,7 +109,7 @@ fn zero_sign(expr: &Expr) -> Option<bool> {
     }
 }
 
-/// `CASE x WHEN 0 ...` compares as lists do.
+/// Adds zero to both sides of `CASE x WHEN 0 ...`, which compares like an IN list.
 fn of_case(case: &mut Case, schema: &DFSchema) -> bool {
     let Some(subject) = case.expr.as_mut().filter(|subject| is_float(subject, schema)) else { return false };
     let mut changed = one(subject, schema);
@@ -139,7 +139,7 @@ fn one(expr: &mut Expr, schema: &DFSchema) -> bool {
     true
 }
 
-/// A float with zero added; anything else as it is.
+/// Adds zero to a float; other values stay as they are.
 fn with_one_zero(expr: Expr, schema: &DFSchema) -> Expr {
     match expr.get_type(schema) {
         _ if is_sum_with_zero(&expr) => expr,
@@ -149,7 +149,7 @@ fn with_one_zero(expr: Expr, schema: &DFSchema) -> Expr {
     }
 }
 
-/// Rules are applied more than once.
+/// Whether zero was added already. Rules may run more than once.
 fn is_sum_with_zero(expr: &Expr) -> bool {
     match expr {
         Expr::Alias(Alias { expr, .. }) => is_sum_with_zero(expr),

@@ -1,5 +1,6 @@
-//! Chooses the leaf of a fragment when an aggregate or first rows move into it: metadata for whole pieces, the ends of series, one row
-//! per series, groups of series and buckets of time, rows sorted by groups. `meridian.enable_leaves` turns it off.
+//! Chooses the leaf of a fragment when an aggregate or first rows move into it. The leaves are: metadata of whole
+//! pieces, ends of series, one row for each series, groups of series and time buckets, and rows sorted by groups.
+//! `meridian.enable_leaves` turns this off.
 
 use std::sync::Arc;
 
@@ -12,8 +13,8 @@ use meridian_proto::catalog::Table;
 
 use crate::exec::remote_scan::RemoteScanExec;
 
-/// `plan`, an operator over the scan that may be pushed into it, as a plan with a better leaf; `None`: there is none.
-/// `mode`: whether its properties are to be worked out anew.
+/// Moves `plan`, an operator above the scan, into a fragment with a better leaf; `None` if there is none. `mode` tells
+/// whether the operator's properties are recomputed.
 pub(super) fn choose_leaf(
     plan: &Arc<dyn ExecutionPlan>,
     scan: &RemoteScanExec,
@@ -30,7 +31,7 @@ pub(super) fn choose_leaf(
         && (fragment.is::<MetadataAggregateExec>() || fragment.is::<BucketAggregateExec>())
         && check_allowed(&fragment).is_ok()
     {
-        // They speak in states: someone has to finish them.
+        // These leaves return partial states, so a final aggregate is added above.
         let remote: Arc<dyn ExecutionPlan> = Arc::new(scan.with_fragment(fragment)?);
         let last = AggregateExec::try_new(
             AggregateMode::Final,
@@ -50,7 +51,7 @@ pub(super) fn choose_leaf(
     }
 }
 
-/// The first half of an aggregate that does all of its work in one place, over the scan's fragment.
+/// The partial aggregate over the scan's fragment, for an aggregate that would run in one step.
 fn partial_of(aggregate: &AggregateExec, scan: &RemoteScanExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let is_whole = matches!(aggregate.mode(), AggregateMode::Single | AggregateMode::SinglePartitioned);
     if !is_whole || aggregate.group_expr().has_grouping_set() {
@@ -67,8 +68,8 @@ fn partial_of(aggregate: &AggregateExec, scan: &RemoteScanExec) -> Result<Option
     Ok(Some(Arc::new(partial)))
 }
 
-/// How the table's segments are sorted: by what they are compressed by, if that was said, else by space key, then time.
-/// Those that are not yet sorted so are read row by row.
+/// The order of rows in the table's segments: by the columns of the compression settings, else by space keys, and then
+/// by time. Segments that are not sorted like this yet are read row by row.
 pub(super) fn order_of(table: &Table) -> SeriesOrder {
     let position = |column| table.schema.position_of(column);
     table.hypertable().map_or_else(SeriesOrder::default, |hypertable| {

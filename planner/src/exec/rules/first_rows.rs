@@ -1,5 +1,5 @@
-//! DISTINCT ON in place of the aggregate that it is planned as: where every function takes the first value in one and the
-//! same order, each group is one row, and rows go through whole instead of a state per column.
+//! Replaces the aggregate as which DISTINCT ON is planned. If all its functions take the first value in the same order,
+//! each group is a single row. Then whole rows are passed on, instead of a state for each column.
 
 use std::sync::Arc;
 
@@ -20,7 +20,7 @@ use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMerge
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, Partitioning, ReplaceChildrenOptions};
 use meridian_fragment::{FirstRowsExec, FirstRowsMode, KeySort};
 
-/// The rule comes before the one that moves operators into fragments.
+/// Must run before the rule that moves operators into fragments.
 pub(crate) fn first_rows(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     plan.transform_up(|plan| {
         let replaced = match plan.downcast_ref::<AggregateExec>() {
@@ -32,11 +32,11 @@ pub(crate) fn first_rows(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn Executi
     .data()
 }
 
-/// What an aggregate says when it takes one row of each group.
+/// The parts of an aggregate that takes one row of each group.
 struct Asked {
     keys: Vec<Arc<dyn PhysicalExpr>>,
     order: Vec<PhysicalSortExpr>,
-    /// What is taken of the row.
+    /// Expressions over the chosen row.
     values: Vec<Arc<dyn PhysicalExpr>>,
 }
 
@@ -54,7 +54,8 @@ fn replaced(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>>
             let whole = asked.first_rows(FirstRowsMode::Whole, Arc::clone(aggregate.input()))?;
             Some((whole, asked))
         }),
-        // In one partition: several, each with as many keys as memory holds and more, would leave one another none.
+        // In a single partition. Several partitions, each with more keys than memory holds, would take the memory from
+        // one another.
         Final | FinalPartitioned => first_of_parts(aggregate.input())?.and_then(|(parts, asked)| {
             let whole = asked.first_rows(FirstRowsMode::Whole, in_one_partition(&parts))?;
             Some((whole, asked))
@@ -69,9 +70,9 @@ fn replaced(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>>
     spread_as_before(rows, aggregate.input()).map(Some)
 }
 
-/// The rows in as many partitions as their groups were, which whoever reads them may count on.
+/// Restores the partitioning of the groups, on which operators above may depend.
 fn spread_as_before(rows: Arc<dyn ExecutionPlan>, groups: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    // Groups begin with their keys, and so do rows.
+    // The rows begin with the same key columns as the groups, so the partitioning expressions stay valid.
     match groups.downcast_ref::<RepartitionExec>().map(RepartitionExec::partitioning) {
         Some(keys @ Partitioning::Hash(_, 2..)) => Ok(Arc::new(RepartitionExec::try_new(rows, keys.clone())?)),
         _ => Ok(rows),
@@ -103,7 +104,7 @@ fn is_volatile(expr: &Arc<dyn PhysicalExpr>) -> bool {
     expr.exists(|node| Ok(node.is_volatile_node())).unwrap_or(true)
 }
 
-/// The first half of an aggregate, below what brings its parts together, as first rows.
+/// Replaces the partial aggregate below the operators that merge its partitions.
 fn first_of_parts(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<(Arc<dyn ExecutionPlan>, Asked)>> {
     if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
         let asked = asked_of(aggregate).filter(|_| *aggregate.mode() == AggregateMode::Partial);
@@ -126,7 +127,7 @@ fn first_of_parts(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<(Arc<dyn Execu
     Ok(is_by_keys.then_some((parts, asked)))
 }
 
-/// First rows that are sorted by their keys, all in one partition, come out sorted themselves.
+/// Removes a sort by keys above first rows, which can return their rows sorted if they are in one partition.
 fn sorted(plan: &Arc<dyn ExecutionPlan>) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let (sort, fetch) = match plan.downcast_ref::<SortPreservingMergeExec>() {
         Some(merge) => (merge.input().downcast_ref::<SortExec>(), merge.fetch()),
@@ -155,7 +156,7 @@ fn sorted_below(plan: &Arc<dyn ExecutionPlan>, sorts: &[PhysicalSortExpr]) -> Re
         let Some(sorted) = sorted_below(projection.input(), &sorts)? else { return Ok(None) };
         return Ok(Some(Arc::new(ProjectionExec::try_new(projection.expr().to_vec(), sorted)?)));
     }
-    // What is spread need not be when all of it comes out in one order.
+    // The result is one sorted partition, so a repartition below it is useless.
     if let Some(repartition) = plan.downcast_ref::<RepartitionExec>() {
         return sorted_below(repartition.input(), sorts);
     }
@@ -176,7 +177,7 @@ fn in_one_partition(parts: &Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
         return Arc::new(CoalescePartitionsExec::new(Arc::clone(parts)));
     }
     match parts.downcast_ref::<FirstRowsExec>() {
-        // The only part is all there is.
+        // With a single partition, the partial step is not needed.
         Some(part) => Arc::clone(part.input()),
         None => Arc::clone(parts),
     }

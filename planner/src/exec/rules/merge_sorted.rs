@@ -1,12 +1,12 @@
-//! Where shards can deliver rows sorted, the gateway merges them instead of sorting or hashing: ORDER BY and LIMIT, windows
-//! over series, groups of series.
+//! Merges sorted rows of shards instead of sorting or hashing at the gateway. Used for ORDER BY and LIMIT, for windows
+//! over series, and for groups of series.
 
 use std::sync::Arc;
 
 use datafusion::common::Result;
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{LexOrdering, PhysicalSortExpr};
-use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode};
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, GroupClusteringMode};
 use datafusion::physical_plan::coalesce_partitions::CoalescePartitionsExec;
 use datafusion::physical_plan::execution_plan::ChildrenPropertiesMode;
 use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
@@ -14,12 +14,13 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::repartition::RepartitionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
-use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, InputOrderMode, ReplaceChildrenOptions};
+use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, ReplaceChildrenOptions};
 
 use super::choose_leaf::order_of;
+use crate::exec::aggregates::rebuilt;
 use crate::exec::remote_scan::RemoteScanExec;
 
-/// A sort right above a scan as a scan whose parts are sorted, each no longer than wanted. `None`: they would not be.
+/// Moves a sort directly above a scan into the scan, with its limit; `None` if shards cannot return rows in that order.
 pub(super) fn sorted_parts(sort: &SortExec, scan: &RemoteScanExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let is_by_part = sort.preserve_partitioning() || scan.targets().targets.len() == 1;
     if !is_by_part {
@@ -46,8 +47,8 @@ fn sorted_scan(
     Ok(Some(Arc::new(scan.with_fragment(fragment)?)))
 }
 
-/// The rule comes after those that choose leaves. What it changes comes out in one partition, so it looks at operators only
-/// whose every row passes through one child: a join reads as many partitions on one side as on the other.
+/// Must run after the rules that choose leaves. Merged rows are in a single partition. So only operators with a single
+/// child are rewritten: a join needs the same number of partitions on both sides.
 pub(super) fn merge_sorted(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let [child] = plan.children()[..] else { return Ok(plan) };
     let merged = merge_sorted(Arc::clone(child))?;
@@ -61,7 +62,7 @@ pub(super) fn merge_sorted(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn Execu
     }
 }
 
-/// What is sorted already, or can be merged from sorted parts.
+/// Replaces a sort if its input is sorted already, or can be merged from sorted partitions.
 fn without_sort(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let input = sort.input();
     let in_one = input.output_partitioning().partition_count() == 1;
@@ -79,7 +80,7 @@ fn without_sort(sort: &SortExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     }))
 }
 
-/// The same rows, merged from the sorted parts of a scan into one partition.
+/// Merges the sorted partitions of a scan into one.
 fn merged_below(plan: &Arc<dyn ExecutionPlan>, sorts: &LexOrdering) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let is_spread = plan.is::<RepartitionExec>() || plan.is::<CoalescePartitionsExec>();
     let ([input], true) = (&plan.children()[..], is_spread && plan.fetch().is_none()) else { return Ok(None) };
@@ -90,7 +91,7 @@ fn merged_below(plan: &Arc<dyn ExecutionPlan>, sorts: &LexOrdering) -> Result<Op
     Ok(parts.map(|parts| in_one_partition(parts, sorts.clone())))
 }
 
-/// The same rows with each partition sorted.
+/// The same plan with each partition sorted.
 fn sorted_below(plan: &Arc<dyn ExecutionPlan>, sorts: &[PhysicalSortExpr]) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
         return sorted_scan(scan, sorts, None);
@@ -108,7 +109,7 @@ fn sorted_below(plan: &Arc<dyn ExecutionPlan>, sorts: &[PhysicalSortExpr]) -> Re
     }
 }
 
-/// The first groups of series, when they are all that is wanted: shards then read no more than those.
+/// Reads only the first groups of series if the query needs no others. Shards then stop after those.
 fn first_groups(
     plan: &Arc<dyn ExecutionPlan>,
     sorts: &[PhysicalSortExpr],
@@ -122,8 +123,8 @@ fn first_groups(
     Ok(is_sorted.then_some(groups))
 }
 
-/// Both halves of an aggregate over rows that are sorted by its groups. What a group has on a shard is among as many first
-/// groups there as there are wanted of all, if it is one of those.
+/// Rebuilds both steps of an aggregate over rows that are sorted by its groups. A group that is among the first `count`
+/// overall is among the first `count` of every shard that has rows of it. So each shard returns only `count` groups.
 fn with_first_groups(aggregate: &AggregateExec, count: usize) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let scan = scan_below(aggregate.input()).and_then(|scan| scan.downcast_ref::<RemoteScanExec>());
     let Some(scan) = scan.filter(|scan| scan.leaves() && is_last(aggregate)) else { return Ok(None) };
@@ -131,34 +132,22 @@ fn with_first_groups(aggregate: &AggregateExec, count: usize) -> Result<Option<A
     let Some(sorted) = meridian_fragment::sorted_groups(first, &order_of(scan.table()))? else { return Ok(None) };
     let Some(ordering) = sorted.properties().output_ordering().cloned() else { return Ok(None) };
     let parts = scan.with_fragment(Arc::new(LocalLimitExec::new(sorted, count)))?;
-    last_over(aggregate, in_one_partition(Arc::new(parts), ordering)).map(Some)
+    rebuilt(aggregate, AggregateMode::Final, in_one_partition(Arc::new(parts), ordering)).map(Some)
 }
 
-/// The second half of an aggregate whose first halves come out sorted by their groups.
+/// Rebuilds the final step of an aggregate whose partial results are sorted by group.
 fn over_sorted_groups(aggregate: &AggregateExec) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let Some(scan) = scan_below(aggregate.input()).filter(|_| is_last(aggregate)) else { return Ok(None) };
     let first = scan.downcast_ref::<RemoteScanExec>().map(RemoteScanExec::fragment);
     let Some(first) = first.and_then(|fragment| fragment.downcast_ref::<AggregateExec>()) else { return Ok(None) };
-    let ordering = first.properties().output_ordering().filter(|_| *first.input_order_mode() == InputOrderMode::Sorted);
+    let ordering =
+        first.properties().output_ordering().filter(|_| *first.group_clustering_mode() == GroupClusteringMode::Full);
     let Some(ordering) = ordering.cloned() else { return Ok(None) };
-    last_over(aggregate, in_one_partition(Arc::clone(scan), ordering)).map(Some)
+    rebuilt(aggregate, AggregateMode::Final, in_one_partition(Arc::clone(scan), ordering)).map(Some)
 }
 
 fn is_last(aggregate: &AggregateExec) -> bool {
     matches!(aggregate.mode(), AggregateMode::Final | AggregateMode::FinalPartitioned)
-}
-
-/// The second half of an aggregate over all of its first halves.
-fn last_over(aggregate: &AggregateExec, parts: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    let whole = AggregateExec::try_new(
-        AggregateMode::Final,
-        aggregate.group_expr().clone(),
-        aggregate.aggr_expr().to_vec(),
-        aggregate.filter_expr().to_vec(),
-        parts,
-        aggregate.input_schema(),
-    )?;
-    Ok(Arc::new(whole.with_limit_options(aggregate.limit_options())))
 }
 
 fn scan_below(plan: &Arc<dyn ExecutionPlan>) -> Option<&Arc<dyn ExecutionPlan>> {

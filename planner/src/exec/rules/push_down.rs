@@ -1,6 +1,6 @@
 //! Moves operators into the fragments of the remote scans below them: filters, projections, partial aggregates, first
-//! rows, top-N, limits. What the fragment's language takes, and each shard can do for itself, is done there. An aggregate may choose
-//! another leaf on its way.
+//! rows, top-N and limits. An operator moves if fragments support it and each shard can run it on its own. Aggregates
+//! and first rows may also choose another leaf.
 
 use std::sync::Arc;
 
@@ -16,11 +16,11 @@ use super::choose_leaf::choose_leaf;
 use super::merge_sorted::sorted_parts;
 use crate::exec::remote_scan::RemoteScanExec;
 
-/// A filter copies what it lets through until it has so many rows, but passes on a batch of more than half of them as it
-/// is. Leaves read by the filter's bounds, so that most of what they hand out goes through.
+/// Number of rows that a filter collects before it emits a batch. An input batch with more than half as many rows
+/// passes without a copy. Leaves already apply the filter's bounds, so most batches pass.
 const FILTER_BATCH_ROWS: usize = 1024;
-/// A shard sorts in memory, without spilling, and holds more than it keeps, up to twenty batches: the gateway sorts longer
-/// tops, since with 2 KB a row 50,000 of them did not fit.
+/// Maximum number of rows of a top-N on a shard. A shard sorts in memory without spilling, and needs up to twenty
+/// batches more than it keeps. With rows of 2 KB, 50,000 of them did not fit. Longer ones are sorted at the gateway.
 const TOP_ROWS_MAX: usize = 10_000;
 
 pub(super) fn push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
@@ -38,14 +38,14 @@ fn absorb(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn ExecutionP
     Ok(absorbed.map_or_else(|| Transformed::no(plan), Transformed::yes))
 }
 
-/// The operator as it is best run on a shard.
+/// The operator with settings that suit a shard.
 pub(crate) fn for_shards(plan: &Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let Some(filter) = plan.downcast_ref::<FilterExec>() else { return Ok(Arc::clone(plan)) };
     Ok(Arc::new(FilterExecBuilder::from(filter).with_batch_size(FILTER_BATCH_ROWS).build()?))
 }
 
-/// An operator right above a scan as part of the scan's fragment. `None`: it cannot be. `mode`: whether the operator's
-/// properties are to be worked out anew.
+/// Moves an operator directly above a scan into the scan's fragment; `None` if that is not possible. `mode` tells
+/// whether the operator's properties are recomputed.
 pub(crate) fn absorbed(
     plan: &Arc<dyn ExecutionPlan>,
     scan: &RemoteScanExec,
@@ -70,7 +70,8 @@ pub(crate) fn absorbed(
     Ok(Some(Arc::new(scan.with_fragment(fragment)?)))
 }
 
-/// A whole sort would hold a whole chunk in a shard's memory; a top-N does not.
+/// Whether an operator should run on shards. A sort without a limit would need memory for a whole chunk there; a top-N
+/// does not.
 fn is_wanted(plan: &dyn ExecutionPlan) -> bool {
     plan.downcast_ref::<SortExec>().is_none_or(|sort| sort.fetch().is_some_and(|rows| rows <= TOP_ROWS_MAX))
 }

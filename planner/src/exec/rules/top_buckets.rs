@@ -1,5 +1,5 @@
-//! `GROUP BY bucket ORDER BY bucket DESC LIMIT n`: each shard adds up the groups of its own n newest buckets only. Among
-//! them are all rows that it has of the n newest ones of all shards, since no bucket of those stands behind n of its own.
+//! `GROUP BY bucket ORDER BY bucket DESC LIMIT n`: each shard aggregates only its own n newest buckets. The n newest
+//! buckets of the cluster are among the n newest of every shard that has rows in them, so nothing is missed.
 
 use std::sync::Arc;
 
@@ -18,10 +18,10 @@ use meridian_fragment::{BucketAggregateExec, Top};
 
 use crate::exec::remote_scan::RemoteScanExec;
 
-/// With more buckets than this there is little left to skip.
+/// Maximum LIMIT for which the rule applies. With more buckets there is little left to skip.
 const BUCKETS_MAX: usize = 1000;
 
-/// The rule comes after the one that moves operators into fragments.
+/// Must run after the rule that moves operators into fragments.
 pub(crate) fn top_buckets(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     plan.transform_up(tell_leaf).data()
 }
@@ -37,7 +37,7 @@ fn tell_leaf(plan: Arc<dyn ExecutionPlan>) -> Result<Transformed<Arc<dyn Executi
     }
 }
 
-/// The column that decides which rows come first, and how many do.
+/// The first sort column, with the limit and the direction.
 fn top_of(sort: &SortExec) -> Option<(usize, Top)> {
     let count = sort.fetch().filter(|count| (1..=BUCKETS_MAX).contains(count))?;
     let first = sort.expr().first();
@@ -48,8 +48,8 @@ fn column_of(expr: &Arc<dyn PhysicalExpr>) -> Option<usize> {
     expr.downcast_ref::<Column>().map(Column::index)
 }
 
-/// The plan with a leaf that knows, when `column` of its output is a bucket of time; every row that goes in below comes
-/// out, as it is, grouped.
+/// Passes `top` to the leaf if `column` of the plan's output is a time bucket. All operators between must preserve the
+/// groups: none may drop rows or change that column.
 fn within(plan: &Arc<dyn ExecutionPlan>, column: usize, top: Top) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     if let Some(scan) = plan.downcast_ref::<RemoteScanExec>() {
         let buckets = scan.fragment().downcast_ref::<BucketAggregateExec>();
@@ -61,7 +61,7 @@ fn within(plan: &Arc<dyn ExecutionPlan>, column: usize, top: Top) -> Result<Opti
     } else if let Some(aggregate) = plan.downcast_ref::<AggregateExec>() {
         let is_last = matches!(aggregate.mode(), AggregateMode::Final | AggregateMode::FinalPartitioned);
         let groups = aggregate.group_expr().expr();
-        // The key of a group that is a column of the state is that column.
+        // A group key that is a plain column can be traced to the input.
         is_last.then(|| groups.get(column).and_then(|(expr, _)| column_of(expr))).flatten()
     } else {
         (plan.is::<CoalescePartitionsExec>() || plan.is::<RepartitionExec>()).then_some(column)

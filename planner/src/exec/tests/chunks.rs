@@ -1,4 +1,4 @@
-//! Functions and views about chunks: their rows, their effects, their errors.
+//! Tests functions and views about chunks: their rows, effects and errors.
 
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
@@ -8,8 +8,8 @@ use super::*;
 
 const FIRST: &str = "_timescaledb_internal._dist_hyper_1_100_chunk";
 
-/// With compression enabled on `metrics`, by `host`.
-fn compressing() -> Bench {
+/// A bench in which `metrics` has compression enabled, segmented by `host`.
+pub(super) fn compressing() -> Bench {
     let mut bench = Bench::new();
     let table = Arc::clone(bench.catalog.view.table_by_name("public", "metrics").unwrap());
     let compression = Compression { segment_by: vec![ColumnId(2)], order_by: vec![OrderBy::newest_first(ColumnId(1))] };
@@ -20,12 +20,12 @@ fn compressing() -> Bench {
     bench
 }
 
-fn notices(bench: &Bench) -> Vec<String> {
+pub(super) fn notices(bench: &Bench) -> Vec<String> {
     bench.environment.notices.lock().unwrap().drain(..).map(|notice| notice.message).collect()
 }
 
 #[track_caller]
-fn refused(bench: &Bench, sql: &str, sqlstate: &str, message: &str) {
+pub(super) fn refused(bench: &Bench, sql: &str, sqlstate: &str, message: &str) {
     let error = bench.error(sql);
     assert_eq!((error.sqlstate.as_str(), error.message.as_str()), (sqlstate, message), "{sql}");
 }

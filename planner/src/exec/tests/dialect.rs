@@ -1,4 +1,4 @@
-//! Expressions mean what PostgreSQL 15 means by them.
+//! Tests that expressions have the same results as in PostgreSQL 15.
 
 use super::*;
 
@@ -34,7 +34,7 @@ fn numbers_have_postgresqls_types() {
     assert_eq!(type_of("'{}'::jsonb"), "jsonb");
     check("1.5::numeric", "1.5");
     check("1.50", "1.50");
-    check("avg(rack) FROM hosts", "0.5000000000");
+    check("avg(rack) FROM hosts", "0.50000000000000000000");
     check("pg_typeof(1)", "integer");
 }
 
@@ -68,7 +68,7 @@ fn casts_round_and_read_as_postgresqls() {
 
 #[test]
 fn decimal_division_keeps_digits() {
-    check("1.0 / 3", "0.3333333333333333");
+    check("1.0 / 3", "0.33333333333333333333");
     check("10 / 4.0", "2.5000000000000000");
 }
 
@@ -142,7 +142,7 @@ fn errors_are_postgresqls() {
         "42803",
         "column \"metrics.v\" must appear in the GROUP BY clause or be used in an aggregate function",
     );
-    check("SELECT to_char(now(), 'YYYY')", "0A000", "function to_char is not supported yet");
+    check("SELECT xpath('a', 'b')", "0A000", "function xpath is not supported yet");
     check("SELECT true + 1", "42883", "operator does not exist: boolean + integer");
     check("SELECT sum('a'::text)", "42883", "function sum(text) does not exist");
 }
@@ -197,7 +197,7 @@ fn a_scalar_subquery_has_one_row() {
     check("(SELECT 1), (SELECT max(rack) FROM hosts), (SELECT rack FROM hosts WHERE host = 'host_1')", "1|1|1");
     check("(SELECT rack FROM hosts ORDER BY host LIMIT 1), (SELECT rack FROM hosts WHERE false)", "0|NULL");
     check("(SELECT 1 UNION SELECT 1), pg_typeof((SELECT rack FROM hosts LIMIT 1))", "1|bigint");
-    // Nobody asks for the value.
+    // The subquery has several rows, but its value is never used.
     check("count(*) FROM hosts WHERE false AND rack = (SELECT rack FROM hosts)", "0");
     check("count(*) FROM hosts h WHERE rack = (SELECT rack FROM hosts i WHERE i.host = h.host)", "8");
     check("count(*) FROM hosts h WHERE 72 = (SELECT count(*) FROM metrics m WHERE m.host = h.host)", "8");
@@ -262,6 +262,17 @@ fn recursion_counts() {
 }
 
 #[test]
+fn recursion_starts_from_each_outer_row() {
+    let counted = "SELECT v.a, (WITH RECURSIVE r(n) AS (SELECT v.a UNION ALL SELECT n + 1 FROM r WHERE n < 3) \
+                   SELECT sum(n) FROM r) FROM (VALUES (1), (2), (5)) v(a) ORDER BY 1";
+    assert_eq!(Bench::new().texts(counted), ["1|6", "2|5", "5|5"]);
+    let last = "SELECT v.a, (WITH RECURSIVE r(n, depth) AS (SELECT v.a, 0 UNION ALL \
+                SELECT s.x, depth + 1 FROM generate_series(1, 4) s(x), r WHERE s.x = r.n + v.b) \
+                SELECT n FROM r ORDER BY depth DESC LIMIT 1) FROM (VALUES (1, 1), (1, 2), (9, 1)) v(a, b) ORDER BY 1, v.b";
+    assert_eq!(Bench::new().texts(last), ["1|4", "1|3", "9|9"]);
+}
+
+#[test]
 fn series_are_tables_of_one_column() {
     let rows = |sql: &str| Bench::in_zone("Europe/Berlin").texts(sql);
     assert_eq!(rows("SELECT g FROM generate_series(1, 3) g"), ["1", "2", "3"]);
@@ -309,6 +320,6 @@ fn jsonb_is_looked_into() {
         "[1, {\"b\": \"x\"}, 2.50]|[1, {\"b\": \"x\"}, 2.50]|NULL",
     );
     check(&format!("{json} -> 'a' -> 2, {json} #> '{{a,1,b}}', {json} #>> '{{a,1,b}}'"), "2.50|\"x\"|x");
-    fails(&format!("{json} @> '{{}}'"), "0A000", "operator @> of jsonb is not supported");
+    fails(&format!("{json} @? '$.a'"), "0A000", "operator @? of jsonb is not supported");
     fails("'a'::text -> 'b'", "42883", "operator does not exist: text -> unknown");
 }

@@ -1,5 +1,5 @@
-//! DISTINCT ON by first rows: the same rows as by DataFusion's aggregate, with what stands around it; what only looks like
-//! it stays an aggregate.
+//! Tests DISTINCT ON by first rows. It must return the same rows as DataFusion's aggregate, within all kinds of
+//! queries. Similar aggregates must not be replaced.
 
 use datafusion::physical_plan::displayable;
 
@@ -11,7 +11,7 @@ fn tree(bench: &Bench, sql: &str) -> String {
     displayable(plan.as_ref()).indent(false).to_string()
 }
 
-/// Each gives the same rows in the same order, whoever plans it.
+/// Queries that use first rows. Each has a single correct result, including its order.
 const BY_FIRST_ROWS: &[&str] = &[
     "SELECT DISTINCT ON (host) * FROM metrics ORDER BY host, time DESC",
     "SELECT DISTINCT ON (host) host, time, v FROM metrics ORDER BY host, time",

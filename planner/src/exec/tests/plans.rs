@@ -1,4 +1,4 @@
-//! What runs where: the shape of plans, and that the rows are right.
+//! Tests the shape of plans, which shows what runs on shards, and the rows that they return.
 
 use datafusion::physical_plan::displayable;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
@@ -42,7 +42,7 @@ fn partial_aggregates_run_on_the_shards() {
     let rows = bench.texts(sql);
     assert_eq!(rows.len(), 7 * 3);
     assert_eq!(rows[0], "1970-01-01 00:00:00+00|host_0|14.5|18");
-    // Only groups travelled: no shard has more than 8 hosts x 3 days.
+    // Only groups were sent: no shard has more than 8 hosts x 3 days.
     assert!(bench.source.returned.lock().unwrap().iter().all(|rows| *rows <= 24));
 }
 
@@ -50,7 +50,7 @@ fn partial_aggregates_run_on_the_shards() {
 fn global_aggregates_run_on_the_shards_too() {
     let bench = Bench::new();
     let sql = "SELECT count(*), sum(v), min(time), last(v, time) FROM metrics WHERE host = 'host_1'";
-    // One host is on one shard, which does the whole of it.
+    // One host is on a single shard, which computes the whole aggregate.
     let names = fragment(&bench, sql);
     assert!(names.contains(&"AggregateExec".to_owned()), "{names:?}\n{}", tree(&bench, sql));
     assert_eq!(bench.texts(sql), ["72|2628|1970-01-01 00:00:00+00|72"]);

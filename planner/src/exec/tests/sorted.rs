@@ -1,5 +1,5 @@
-//! Rows that shards deliver sorted: the same answers as by sorting and hashing, which plans they stand in, and that the
-//! orders which segments do not have are never promised.
+//! Tests rows that shards return sorted. Results must be the same as with sorting and hashing at the gateway. The tests
+//! also check which plans use them, and that no order is promised that segments do not have.
 
 use datafusion::physical_plan::displayable;
 
@@ -11,7 +11,7 @@ fn tree(bench: &Bench, sql: &str) -> String {
     displayable(plan.as_ref()).indent(false).to_string()
 }
 
-/// Merged instead of sorted or hashed. Each has one answer only, in one order.
+/// Queries whose rows are merged instead of sorted or hashed. Each has a single correct result, including its order.
 const MERGED: &[&str] = &[
     "SELECT * FROM metrics ORDER BY host, time",
     "SELECT host, time, v FROM metrics ORDER BY host, time LIMIT 7",
@@ -51,7 +51,7 @@ fn what_is_merged_is_what_is_sorted() {
         let (merged, sorted) = (tree(&bench, sql), tree(&plain, sql));
         assert!(!sorted.contains("MergeScan"), "{sql}\n{sorted}");
         assert_eq!(bench.texts(sql), plain.texts(sql), "{sql}\n{merged}");
-        // Below a join, parts stay as many as they are.
+        // Below a join, partitions are not merged, since their number must stay.
         if !merged.contains("MergeScan") && !sql.contains("JOIN") {
             others.push(format!("{sql}\n{merged}"));
         }

@@ -1,5 +1,5 @@
-//! Messages to the client, put behind one another into the connection's output buffer. Layouts are pgwire's; DataRow and
-//! CopyData, which come by the million, are written by the modules that make their values.
+//! Messages to the client, appended to the connection's output buffer. Layouts are pgwire's. DataRow and CopyData are
+//! written by the modules that create their values, since they are sent by the million.
 
 use bytes::{BufMut, BytesMut};
 use pgwire::messages::Message;
@@ -31,7 +31,7 @@ impl Severity {
     }
 }
 
-/// Fields as in PostgreSQL's "Error and Notice Message Fields".
+/// An error response. The fields are those of PostgreSQL's "Error and Notice Message Fields".
 pub fn error(output: &mut BytesMut, severity: Severity, error: &SqlError) {
     let mut fields = fields(severity.name(), &error.sqlstate, &error.message);
     let optional = [
@@ -39,6 +39,10 @@ pub fn error(output: &mut BytesMut, severity: Severity, error: &SqlError) {
         (b'H', error.hint.clone()),
         (b'P', error.position.map(|position| position.to_string())),
         (b'W', error.context.clone()),
+        (b's', error.about.as_ref().map(|about| about.schema.clone())),
+        (b't', error.about.as_ref().map(|about| about.table.clone())),
+        (b'c', error.about.as_ref().and_then(|about| about.column.clone())),
+        (b'n', error.about.as_ref().and_then(|about| about.constraint.clone())),
     ];
     fields.extend(optional.into_iter().filter_map(|(code, value)| Some((code, without_zero(&value?)))));
     put(output, &ErrorResponse::new(fields));
@@ -59,7 +63,8 @@ fn fields(severity: &str, sqlstate: &str, message: &str) -> Vec<(u8, String)> {
     ]
 }
 
-/// Strings on the wire end at their first zero byte; one inside a message would cut the frame in two.
+/// Removes zero bytes. Strings end at their first zero byte in the protocol, so one within a string would corrupt the
+/// message.
 fn without_zero(text: &str) -> String {
     text.replace('\0', "")
 }
@@ -105,15 +110,15 @@ pub fn parameter_description(output: &mut BytesMut, oids: Vec<u32>) {
     put(output, &ParameterDescription::new(oids));
 }
 
-/// `binary`: one per column.
+/// `binary` has the format of each column.
 pub fn row_description(output: &mut BytesMut, columns: &[OutputColumn], binary: &[bool]) {
     let fields = columns.iter().zip(binary).map(|(column, &binary)| {
         FieldDescription::new(
             without_zero(&column.name),
             column.table_oid.cast_signed(),
             column.attnum,
-            column.sql_type.oid(),
-            column.sql_type.typlen(),
+            column.type_oid(),
+            column.type_length(),
             column.typmod,
             i16::from(binary),
         )
@@ -132,7 +137,8 @@ pub fn copy_out_response(output: &mut BytesMut, binary: bool, column_count: usiz
 }
 
 fn copy_formats(binary: bool, column_count: usize) -> (i16, Vec<i16>) {
-    // A table has far fewer columns than the wire can count; saturate rather than panic.
+    // A table has far fewer columns than this message can count. A larger number is capped rather than a reason to
+    // panic.
     let count = i16::try_from(column_count).unwrap_or(i16::MAX);
     (count, vec![i16::from(binary); usize::try_from(count).unwrap_or_default()])
 }
@@ -143,6 +149,11 @@ pub fn copy_done(output: &mut BytesMut) {
 
 pub fn authentication_ok(output: &mut BytesMut) {
     put(output, &Authentication::Ok);
+}
+
+/// A step of the login.
+pub fn authentication(output: &mut BytesMut, step: Authentication) {
+    put(output, &step);
 }
 
 pub fn parameter_status(output: &mut BytesMut, name: &str, value: &str) {
@@ -160,13 +171,13 @@ pub fn negotiate_version(output: &mut BytesMut, version: i32, unknown_options: V
 fn put(output: &mut BytesMut, message: &impl Message) {
     let start = output.len();
     if let Err(error) = message.encode(output) {
-        // Half a message would garble all that follow.
+        // Half a message would corrupt all following ones.
         output.truncate(start);
         tracing::error!(error = %error, "a message to the client could not be encoded");
     }
 }
 
-/// Begins a message whose length is known only at its end; [`end_message`] takes what this returns.
+/// Begins a message whose length is known only at its end. The result must be passed to [`end_message`].
 pub fn begin_message(output: &mut BytesMut, kind: u8) -> usize {
     let start = output.len();
     output.put_u8(kind);
@@ -176,7 +187,7 @@ pub fn begin_message(output: &mut BytesMut, kind: u8) -> usize {
 
 pub fn end_message(output: &mut BytesMut, start: usize) {
     let length = output.len() - start - 1;
-    // Values come from batches of at most some thousand rows; 4 GiB in one row cannot arise before memory ends.
+    // A row comes from a batch in memory, so it cannot reach 4 GiB.
     let length = u32::try_from(length).unwrap_or(u32::MAX);
     output[start + 1..start + HEAD_BYTES].copy_from_slice(&length.to_be_bytes());
 }

@@ -1,6 +1,6 @@
-//! Memory for what clients send: one budget over all connections of a gateway. Messages below a connection's own share
-//! are not counted; longer ones take from the budget, wait for others when it is used up, and are refused in the end. So
-//! no number of clients makes a node hold more than shares and budget.
+//! Memory for messages from clients, with one budget for all connections of a gateway. Each connection has a small
+//! share that is not counted. Longer messages take memory from the budget. If it is exhausted, they wait, and are
+//! refused after some time. So the memory of a node is limited whatever the number of clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -11,13 +11,14 @@ use tokio::time::timeout;
 
 use crate::error::SqlError;
 
-/// What a connection holds without asking. 1000 connections x 64 KiB = 64 MiB beside the budget.
+/// Memory that each connection may use without the budget: 64 MiB for 1000 connections.
 pub const SHARE_BYTES: usize = 64 << 10;
-/// What is taken from the budget at a time. 1 GiB has 16384 of them.
+/// Unit in which memory is taken from the budget. 1 GiB has 16384 units.
 const UNIT_BYTES: usize = 64 << 10;
-/// Longest wait for messages of others to be done with.
+/// Maximum wait for memory of other messages.
 const WAIT_MAX: Duration = Duration::from_secs(10);
-/// Silence after which a message that is not whole gives its memory to those that wait. Shorter than their wait.
+/// Time without data after which an incomplete message loses its memory, if others wait for it. Must be shorter than
+/// their maximum wait.
 pub const STALL_MAX: Duration = Duration::from_secs(3);
 
 pub struct Budget {
@@ -27,7 +28,7 @@ pub struct Budget {
     waiting: AtomicUsize,
 }
 
-/// A message's part of the budget; gives it back when dropped.
+/// Memory that a message has taken from the budget. Dropping this returns it.
 #[derive(Debug, Default)]
 pub struct Held(Option<OwnedSemaphorePermit>);
 
@@ -37,7 +38,7 @@ impl Budget {
         Self { units, bytes_max, wait_max: WAIT_MAX, waiting: AtomicUsize::new(0) }
     }
 
-    /// Refuses a message that could never be held. `bytes`: as announced.
+    /// Refuses a message that is longer than the whole budget. `bytes` is the announced length.
     pub fn check(&self, bytes: usize) -> Result<(), SqlError> {
         if bytes.saturating_sub(SHARE_BYTES) <= self.bytes_max {
             return Ok(());
@@ -46,7 +47,7 @@ impl Budget {
         Err(SqlError::new("53200", "out of memory for a message of this length").with_detail(detail).with_hint(HINT))
     }
 
-    /// Makes `held` cover `bytes`.
+    /// Takes more memory until `held` has at least `bytes`.
     pub async fn cover(&self, held: &mut Held, bytes: usize) -> Result<(), SqlError> {
         let more = units_of(bytes).saturating_sub(held.units());
         if more == 0 {
@@ -70,7 +71,7 @@ impl Budget {
         }
     }
 
-    /// Whether somebody waits for memory.
+    /// Whether a message is waiting for memory.
     pub fn is_awaited(&self) -> bool {
         self.waiting.load(Ordering::Relaxed) > 0
     }
@@ -104,7 +105,7 @@ fn units_of(bytes: usize) -> usize {
     bytes.div_ceil(UNIT_BYTES)
 }
 
-/// One of those that wait, even if its wait is dropped.
+/// Counts a waiting message until it is dropped, which also happens when the wait is cancelled.
 struct Waiting<'a>(&'a AtomicUsize);
 
 impl<'a> Waiting<'a> {

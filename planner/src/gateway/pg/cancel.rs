@@ -1,7 +1,8 @@
-//! Statements that can be stopped: by a cancel request, by `statement_timeout`, because their client went away, or
-//! because the node goes down.
+//! Cancellation of statements: by a cancel request, by `statement_timeout`, because the client has disconnected, or
+//! because the node shuts down.
 //!
-//! A cancel request comes on a connection of its own and names another one by process number and secret:
+//! A cancel request arrives on a connection of its own. It identifies the other connection by process number and
+//! secret:
 //!
 //! ```text
 //! pid   0 | node, 11 bits | connection, 20 bits       node: the access node's id modulo 2048
@@ -32,15 +33,15 @@ use crate::error::SqlError;
 const CONNECTION_BITS: u32 = 20;
 const CONNECTION_MASK: u32 = (1 << CONNECTION_BITS) - 1;
 const NODE_MASK: u32 = (1 << (31 - CONNECTION_BITS)) - 1;
-/// First word of a cancel request after its length.
+/// Code that identifies a cancel request. It follows the length.
 pub const CANCEL_REQUEST: u32 = 80_877_102;
-/// Longest wait for another access node to take a request.
+/// Maximum time for forwarding a request to another access node.
 const FORWARD_MAX: Duration = Duration::from_secs(2);
 
-/// "transaction_resolution_unknown"
+/// SQLSTATE for an unknown outcome, "transaction_resolution_unknown".
 const OUTCOME_UNKNOWN: &str = "08007";
 
-/// Who stopped a statement.
+/// The reason why a statement was cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cause {
     Request,
@@ -49,7 +50,7 @@ pub enum Cause {
     Shutdown,
 }
 
-/// The connections of this gateway, by the low bits of their process number.
+/// All connections of this gateway, by the low bits of their process numbers.
 pub struct Registry {
     node: NodeId,
     connections: Arc<Mutex<Connections>>,
@@ -66,7 +67,7 @@ struct Entry {
     slot: Arc<Slot>,
 }
 
-/// A connection's place in the [`Registry`]; leaves it when dropped.
+/// A connection's entry in the [`Registry`]. Dropping this removes it.
 pub struct Registered {
     pub pid: i32,
     pub secret: Vec<u8>,
@@ -91,8 +92,8 @@ impl Registry {
         Registered { pid, secret, slot, number, connections: Arc::clone(&self.connections) }
     }
 
-    /// Stops what the named connection runs, here or at another access node: a load balancer may have chosen this one.
-    /// Whether it hit something here; the requester is never told.
+    /// Cancels the statement of a connection, here or on another access node, since a load balancer may have chosen
+    /// this one. Returns whether a statement was cancelled here. The requester never learns the result.
     pub async fn cancel(&self, catalog: &CatalogView, pid: i32, secret: &[u8]) -> bool {
         if self.is_here(pid) {
             return self.cancel_here(pid, secret);
@@ -122,13 +123,14 @@ impl Registry {
     }
 }
 
-/// Sends a request on to the access node that its pid names, as PostgreSQL's protocol has it: the node decides by the
-/// secret, whoever brings it. Returns when that node has dealt with it: a cancel that is still on its way could hit the
+/// Forwards a request to the access node that the pid names. As in PostgreSQL, that node checks the secret, whoever
+/// sends it. Returns when the node has handled the request. A request that is still on its way could cancel the
 /// connection's next statement.
 async fn forward(catalog: &CatalogView, own: NodeId, pid: i32, secret: &[u8]) {
     let own_address = catalog.node(own).and_then(|node| node.sql_address.as_ref());
     for (node, address) in addressees(catalog, own, pid) {
-        // Two nodes at one address: the other one is gone, and this one would ask itself for ever.
+        // If another node has our address in the catalog, that node no longer exists. The request would come back to us
+        // endlessly.
         if Some(&address) == own_address {
             continue;
         }
@@ -140,7 +142,7 @@ async fn forward(catalog: &CatalogView, own: NodeId, pid: i32, secret: &[u8]) {
     }
 }
 
-/// Access nodes that the pid may name, with their addresses for SQL.
+/// Access nodes that match the pid, with their addresses for SQL clients.
 fn addressees(catalog: &CatalogView, own: NodeId, pid: i32) -> Vec<(NodeId, String)> {
     let bits = pid.cast_unsigned() >> CONNECTION_BITS;
     let named = |node: &&Arc<Node>| node.role == NodeRole::Access && node.id != own && bits_of(node.id) == bits;
@@ -156,7 +158,7 @@ async fn send(address: &str, pid: i32, secret: &[u8]) -> io::Result<()> {
     packet.put_i32(pid);
     packet.put_slice(secret);
     stream.write_all(&packet).await?;
-    // The node closes the connection when it is done, without a word.
+    // The node closes the connection without an answer when it is done.
     stream.read(&mut [0]).await.map(drop)
 }
 
@@ -168,7 +170,7 @@ impl Connections {
     fn free_number(&mut self) -> u32 {
         loop {
             self.last = (self.last + 1) & CONNECTION_MASK;
-            // 0 stays free: a pid of 0 means "no connection" to some clients.
+            // 0 is never used, since some clients take a pid of 0 for "no connection".
             if self.last != 0 && !self.by_number.contains_key(&self.last) {
                 return self.last;
             }
@@ -182,11 +184,11 @@ impl Drop for Registered {
     }
 }
 
-/// What one connection runs now, if anything.
+/// The running statement of a connection, if any.
 #[derive(Default)]
 pub struct Slot(Mutex<Option<Stop>>);
 
-/// A statement's stop button.
+/// Cancels a statement, and remembers the reason.
 #[derive(Clone)]
 struct Stop {
     token: CancellationToken,
@@ -203,7 +205,7 @@ impl Slot {
 }
 
 impl Stop {
-    /// The first cause stays: a timeout that finds a canceled statement changes nothing.
+    /// Cancels the statement. Only the first reason is kept, so a timeout after a cancel request changes nothing.
     fn press(&self, cause: Cause) -> bool {
         let first = lock(&self.cause).get_or_insert(cause) == &cause && !self.token.is_cancelled();
         self.token.cancel();
@@ -211,7 +213,7 @@ impl Stop {
     }
 }
 
-/// A statement that runs. Dropping it takes it out of the connection's slot.
+/// A running statement. Dropping this frees the connection's slot.
 pub struct Running {
     slot: Arc<Slot>,
     stop: Stop,
@@ -219,7 +221,7 @@ pub struct Running {
 }
 
 impl Running {
-    /// `token`: the statement's own, which a portal keeps from one Execute to the next.
+    /// `token` belongs to the statement. A portal keeps it between two Executes.
     pub fn start(slot: &Arc<Slot>, token: CancellationToken, timeout: Option<Duration>) -> Self {
         let stop = Stop { token, cause: Arc::default() };
         *lock(&slot.0) = Some(stop.clone());
@@ -230,11 +232,12 @@ impl Running {
         self.stop.token.clone()
     }
 
-    /// Does `work` while the client stays and the time lasts; else tells the statement to stop and waits for `work` to
-    /// heed it. What comes back after that is explained by [`Self::explain`].
+    /// Awaits `work`. Cancels the statement if the client disconnects or the timeout expires, and then waits until
+    /// `work` reacts. [`Self::explain`] translates its error afterwards.
     pub async fn watch<T>(&self, wire: &mut Wire, work: impl Future<Output = T>) -> T {
         let mut work = pin!(work);
-        // Work that has used up its turn leaves none to a timer polled after it, and would never be found late.
+        // Unconstrained, because `work` is polled first and may use up the task's cooperative budget. The timer would
+        // then never fire.
         let mut timeout = pin!(tokio::task::unconstrained(self.timeout()));
         loop {
             let stopped = self.stop.token.is_cancelled();
@@ -247,13 +250,13 @@ impl Running {
         }
     }
 
-    /// As [`Self::watch`], for work that need not heed the stop but can be dropped.
+    /// Like [`Self::watch`], for work that does not react to cancellation but can be dropped.
     pub async fn guard<T>(
         &self,
         wire: &mut Wire,
         work: impl Future<Output = Result<T, SqlError>>,
     ) -> Result<T, Failure> {
-        // A stream that always has a next batch ready would never let the timer speak.
+        // Checked here as well: if the stream always has a batch ready, the timer is never polled.
         if self.deadline.is_some_and(|deadline| Instant::now() >= deadline) {
             self.stop.press(Cause::Timeout);
         }
@@ -268,7 +271,7 @@ impl Running {
         self.watch(wire, droppable).await.map_err(|error| self.explain(error))
     }
 
-    /// Returns when the statement is to stop. For work that reads the socket itself.
+    /// Returns when the statement must stop. For work that reads the socket itself.
     pub async fn stopped(&self) {
         tokio::select! {
             () = self.stop.token.cancelled() => {}
@@ -276,8 +279,8 @@ impl Running {
         }
     }
 
-    /// The error to tell for `error`: when the statement was stopped, what stopped it. An unknown outcome stays one: the
-    /// client must not take it for a statement that surely did nothing.
+    /// Replaces the error of a cancelled statement by the reason for the cancellation. The error for an unknown outcome
+    /// is kept, since the client must not assume that the statement did nothing.
     pub fn explain(&self, error: SqlError) -> Failure {
         if error.sqlstate == OUTCOME_UNKNOWN {
             return Failure::Error(error);
@@ -309,7 +312,7 @@ fn canceled(by: &str) -> SqlError {
     SqlError::new("57014", format!("canceling statement due to {by}"))
 }
 
-/// A panic elsewhere while the lock was held leaves plain data in a usable state.
+/// Locks a mutex, also after a panic of another thread. The data is valid then, too.
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
@@ -403,7 +406,7 @@ mod tests {
         assert_eq!(packet[..4], 20u32.to_be_bytes());
         assert_eq!(packet[4..8], CANCEL_REQUEST.to_be_bytes());
         assert_eq!((&packet[8..12], &packet[12..]), (&pid_of(4).to_be_bytes()[..], &b"12345678"[..]));
-        // Nobody there: the requester is answered all the same.
+        // No node answers there, but the requester still gets its reply.
         assert!(!Registry::new(NodeId(3)).cancel(&catalog, pid_of(5), b"12345678").await);
         assert!(!Registry::new(NodeId(3)).cancel(&catalog, pid_of(9), b"12345678").await);
     }

@@ -1,16 +1,19 @@
-//! The loop of one client: a request in, its answer out, until one of them says goodbye.
+//! The main loop of a connection: reads a request and answers it, until the client or the node ends the connection.
 
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use tokio_util::sync::CancellationToken;
+use tracing::debug;
 
 use super::budget::Held;
 use super::cancel::{Registered, Running};
 use super::extended::{Portal, Saved};
 use super::failure::{Ended, Failure, shutting_down};
 use super::frontend::{Frame, Request};
+use super::idle::{self, IdleLimit};
+use super::keepalive::Keepalive;
 use super::startup::{Admitted, admit};
 use super::wire::Wire;
 use super::{Door, backend};
@@ -22,22 +25,26 @@ pub struct Connection<'a> {
     pub(super) wire: &'a mut Wire,
     pub(super) session: Session,
     pub(super) registered: Registered,
-    /// The unnamed statement; named ones are the session's, where SQL's PREPARE finds them too.
+    /// The unnamed prepared statement. Named ones are stored in the session, where SQL's EXECUTE finds them, too.
     pub(super) unnamed: Option<Saved>,
-    /// Parameter types that clients declared for named statements.
+    /// Parameter types that the client declared for named statements.
     pub(super) declared: HashMap<String, Vec<u32>>,
-    /// Named statements with an empty text, which the session does not know.
+    /// Names of prepared statements with an empty text, which the session does not store.
     pub(super) empty: HashSet<String>,
     pub(super) portals: HashMap<String, Portal>,
-    /// Memory of statements with long texts, by their names.
+    /// Memory taken by prepared statements with long texts, by name.
     pub(super) kept: HashMap<String, Held>,
-    /// After an error of the extended protocol.
+    /// Whether messages are skipped until the next Sync, after an error in the extended protocol.
     pub(super) skip_until_sync: bool,
-    /// An implicit transaction of pipelined statements is open; Sync ends it.
+    /// Whether pipelined statements have opened an implicit transaction, which Sync ends.
     pub(super) implicit: bool,
+    /// Time limit for the next request. Only set while the client is idle.
+    idle: Option<IdleLimit>,
+    /// Keepalive settings of the socket; `None` if it has none.
+    keepalive: Option<Keepalive>,
 }
 
-/// Serves a client to its end. `Err` with what it is to be told last, if anything.
+/// Serves a client until the connection ends. The error contains the last message for the client, if any.
 pub async fn serve(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<(), Ended> {
     let admitted = admit(door, wire, peer).await;
     let Some(Admitted { session, registered }) = admitted.inspect_err(|_| door.counters.connections_refused.add(1))?
@@ -45,6 +52,8 @@ pub async fn serve(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
         return Ok(());
     };
     let _open = Open::count(door);
+    let keepalive = Keepalive::begin(wire.socket());
+    let keepalive = keepalive.inspect_err(|error| debug!(%peer, %error, "no keepalive for this client")).ok();
     let mut connection = Connection {
         door,
         wire,
@@ -57,16 +66,19 @@ pub async fn serve(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
         kept: HashMap::new(),
         skip_until_sync: false,
         implicit: false,
+        idle: None,
+        keepalive,
     };
+    connection.wire.set_encoding(connection.session.client_encoding());
     let ended = connection.run().await;
     let Connection { session, portals, .. } = connection;
-    // Their streams belong to the transaction that the session aborts now.
+    // The streams of portals belong to the transaction that closing the session aborts.
     drop(portals);
     session.close().await;
     Err(ended)
 }
 
-/// Counts an open connection as long as it lives, a panic included.
+/// Counts an open connection until it is dropped, also after a panic.
 struct Open<'a>(&'a Door);
 
 impl<'a> Open<'a> {
@@ -87,11 +99,13 @@ impl Connection<'_> {
     async fn run(&mut self) -> Ended {
         self.ready();
         loop {
+            let idle = self.idle.take();
             let frame = tokio::select! {
-                // What already arrived is answered first, even while the node goes down.
+                // Requests that have already arrived are answered first, even during a shutdown.
                 biased;
                 frame = self.wire.next_frame() => frame,
                 () = self.door.closing.cancelled() => return Ended::Fatal(shutting_down()),
+                error = idle::passed(idle) => return Ended::Fatal(error),
             };
             let served = match frame {
                 Ok(frame) => self.serve_frame(frame).await,
@@ -105,12 +119,12 @@ impl Connection<'_> {
     }
 
     async fn serve_frame(&mut self, frame: Frame) -> Result<(), Ended> {
-        // PostgreSQL does not look into what it skips, either.
+        // Skipped messages are not parsed, as in PostgreSQL.
         if self.skip_until_sync && !matches!(frame.kind, b'S' | b'X') {
             return Ok(());
         }
         let is_extended = matches!(frame.kind, b'P' | b'B' | b'D' | b'E' | b'C' | b'H');
-        let served = match frame.request() {
+        let served = match frame.request(self.wire.encoding()) {
             Ok(request) => self.serve_request(request, frame.held).await,
             Err(error) => Err(Failure::Error(error)),
         };
@@ -129,7 +143,7 @@ impl Connection<'_> {
         }
     }
 
-    /// `held`: what the request's message takes of the gateway's memory.
+    /// `held` is the memory that the request's message has taken from the budget.
     async fn serve_request(&mut self, request: Request, held: Held) -> Result<(), Failure> {
         match request {
             Request::Query(sql) => self.query(&sql).await,
@@ -148,33 +162,43 @@ impl Connection<'_> {
         }
     }
 
-    /// Tells an error and lets the session undo what the failed request began.
+    /// Sends an error, and lets the session undo the failed request.
     pub(super) async fn fail(&mut self, error: &SqlError) {
         self.door.counters.errors.add(1);
         self.session.on_error().await;
-        // Their statement or transaction is gone.
+        // The error has ended the statements or transactions of all portals.
         self.portals.clear();
         self.implicit = false;
         self.tell_notices();
         backend::error(self.wire.output(), backend::Severity::Error, error);
     }
 
-    /// A cycle is over: what changed, and that the next request may come.
+    /// Ends a request: sends notices and changed parameters, and tells the client that it may send the next request.
     pub(super) fn ready(&mut self) {
         self.tell_notices();
         for (name, value) in self.session.take_changed_parameters() {
+            if name == "client_encoding" {
+                self.wire.set_encoding(self.session.client_encoding());
+            }
             backend::parameter_status(self.wire.output(), &name, &value);
         }
         self.release_dropped();
+        self.session.rest();
         let status = self.session.transaction_status();
         if status == TransactionStatus::Idle {
-            // A portal does not outlive its transaction.
+            // Portals end with their transaction.
             self.portals.clear();
         }
         backend::ready_for_query(self.wire.output(), status);
+        self.idle = IdleLimit::from_now(&self.session);
+        if let Some(keepalive) = &mut self.keepalive
+            && let Err(error) = keepalive.follow(&self.session, self.wire.socket())
+        {
+            debug!(%error, "the keepalive that the client wants cannot be set");
+        }
     }
 
-    /// Gives back the memory of statements that are gone, whichever way they went.
+    /// Returns the memory of prepared statements that no longer exist.
     fn release_dropped(&mut self) {
         let Self { kept, session, unnamed, .. } = self;
         kept.retain(|name, _| if name.is_empty() { unnamed.is_some() } else { session.find_prepared(name).is_ok() });
@@ -186,7 +210,7 @@ impl Connection<'_> {
         }
     }
 
-    /// `token`: the statement's own.
+    /// `token` belongs to the statement.
     pub(super) fn start(&self, token: CancellationToken) -> Running {
         Running::start(&self.registered.slot, token, self.session.statement_timeout())
     }

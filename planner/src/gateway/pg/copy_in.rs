@@ -4,8 +4,8 @@
 //! socket -> blocks -> | decoder, a task of its own | -> batches -> session
 //! ```
 //!
-//! The first and the last share the connection's task. After an error the rest of the client's data is skipped as any
-//! message out of place is: by [`Wire::next_frame`].
+//! The first and the last stage share the connection's task. After an error, [`Wire::next_frame`] skips the rest of the
+//! client's data, as it does with any message that is out of place.
 
 use std::sync::Arc;
 
@@ -24,19 +24,20 @@ use crate::error::SqlError;
 use crate::outcome::CopyIn;
 use crate::session::Session;
 
-/// 350,000 CSV rows of 200 bytes a second are 270 blocks.
+/// Size of a block for the decoder. 350,000 CSV rows of 200 bytes per second are 270 blocks.
 const BLOCK_BYTES_MAX: usize = 256 << 10;
-/// Blocks that wait for the decoder: 1 MiB per COPY.
+/// Number of blocks that may wait for the decoder: 1 MiB for each COPY.
 const BLOCKS_MAX: usize = 4;
-/// Batches that wait for the session, beside the one it writes: one ready is enough to keep it busy.
+/// Number of batches that may wait while the session writes another one. A single finished batch already keeps it busy.
 const BATCHES_MAX: usize = 2;
-/// Rows of a batch, the last one and those of long rows excepted. Each batch is a write per chunk that it touches.
+/// Minimum number of rows in a batch, except for the last batch and for long rows. Each batch causes one write for each
+/// chunk that it touches.
 const BATCH_ROWS_MIN: usize = 8192;
-/// What the decoder of a COPY holds without asking: a batch of long rows. Beyond it lie single rows, which are bounded
-/// by the budget of messages.
+/// Memory that a decoder may use without the budget: enough for a batch of long rows. It is exceeded only by single
+/// long rows, which the budget of messages limits.
 const DECODER_SHARE_BYTES: usize = 8 << 20;
 
-/// Receives a COPY to its end; returns its tag.
+/// Receives the data of a COPY, and returns its command tag.
 pub async fn receive(connection: &mut Connection<'_>, running: &Running, copy: CopyIn) -> Result<String, Failure> {
     let Connection { wire, session, door, .. } = connection;
     let is_binary = copy.options.format == CopyFormat::Binary;
@@ -79,7 +80,7 @@ async fn transfer(
     tokio::select! {
         biased;
         () = running.stopped() => return Err(running.explain(SqlError::new("57014", "canceling statement"))),
-        // Before the client's end only an error ends it.
+        // This future can only end with an error before all data was sent.
         error = &mut stored => return Err(ended_early(error, running)),
         fed = feed(wire, block_sender) => fed?,
     }
@@ -94,14 +95,14 @@ fn decoder_lost() -> SqlError {
     SqlError::new("XX000", "internal error: the COPY decoder ended before its data")
 }
 
-/// Passes the client's data on until CopyDone.
+/// Passes the client's data to the decoder until CopyDone.
 async fn feed(wire: &mut Wire, blocks: Sender<Bytes>) -> Result<(), Failure> {
     let mut block = BytesMut::with_capacity(BLOCK_BYTES_MAX);
     loop {
         match wire.take_copy(&mut block, BLOCK_BYTES_MAX)? {
             CopyStep::Full => send(&blocks, next_block(&mut block)).await,
             CopyStep::Empty => {
-                // A decoder that has nothing to do gets what there is; a busy one gets fuller blocks.
+                // An idle decoder gets a partly filled block at once. While it is busy, the block is filled up.
                 if !block.is_empty() && blocks.capacity() > 0 {
                     try_send(&blocks, next_block(&mut block)).await;
                 }
@@ -131,7 +132,7 @@ async fn try_send(blocks: &Sender<Bytes>, block: Bytes) {
     }
 }
 
-/// A decoder that is gone has left its error in the other queue, which ends this future by dropping it.
+/// If the decoder has ended, its error is in the other queue. The receiver of that error drops this future.
 async fn send(blocks: &Sender<Bytes>, block: Bytes) {
     if blocks.send(block).await.is_err() {
         std::future::pending::<()>().await;
@@ -139,12 +140,12 @@ async fn send(blocks: &Sender<Bytes>, block: Bytes) {
 }
 
 enum Decoded {
-    /// With what it takes of the gateway's memory.
+    /// A batch, with the memory that it has taken from the budget.
     Batch(RecordBatch, Held),
     End,
 }
 
-/// `table`: its name, for the errors of its rows.
+/// `table` is the table's name, for errors.
 async fn decode(
     mut decoder: CopyDecoder,
     table: String,
@@ -159,7 +160,7 @@ async fn decode(
             Err(error) => Err(refused(error, &table)),
         };
         if let Err(error) = pushed {
-            // Nobody listens once the statement ended.
+            // Fails if the statement has ended, when nobody reads the error.
             let _ = batches.send(Err(error)).await;
             return;
         }
@@ -182,7 +183,7 @@ async fn decode(
     }
 }
 
-/// Writes batches until the decoder's end.
+/// Writes batches until the decoder has finished.
 async fn store(session: &mut Session, mut batches: Receiver<Result<Decoded, SqlError>>) -> Result<(), SqlError> {
     while let Some(decoded) = batches.recv().await {
         match decoded? {

@@ -1,6 +1,7 @@
-//! COPY TO STDOUT: one CopyData message per row, as clients that parse rows expect it.
+//! COPY TO STDOUT. Each row is a CopyData message of its own, which clients that parse rows expect.
 
 use bytes::{BufMut, Bytes};
+use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyEncoder, CopyFormat, CopyOptions};
 
 use super::backend::{self, begin_message, end_message};
@@ -9,9 +10,10 @@ use super::connection::Connection;
 use super::failure::Failure;
 use super::rows::next_batch;
 use super::wire::Wire;
+use crate::error::SqlError;
 use crate::outcome::{OutputColumn, RowStream};
 
-/// Sends all rows; returns the tag.
+/// Sends all rows, and returns the command tag.
 pub async fn send(
     connection: &mut Connection<'_>,
     running: &Running,
@@ -23,22 +25,29 @@ pub async fn send(
     backend::copy_out_response(wire.output(), options.format == CopyFormat::Binary, columns.len());
     let columns: Vec<_> = columns.iter().map(|column| (column.name.clone(), column.sql_type.clone())).collect();
     let mut encoder = CopyEncoder::new(options.clone(), &columns, session.format());
+    let encoding = options.encoding.unwrap_or_default();
     let mut messages = Vec::new();
     let mut row_count = 0;
     while let Some(batch) = next_batch(&mut rows, wire, running).await? {
         row_count += batch.num_rows() as u64;
         encoder.encode(&batch, &mut messages);
-        send_messages(wire, &mut messages).await?;
+        send_messages(wire, &mut messages, encoding).await?;
     }
     encoder.finish(&mut messages);
-    send_messages(wire, &mut messages).await?;
+    send_messages(wire, &mut messages, encoding).await?;
     backend::copy_done(wire.output());
     door.counters.rows_sent.add(row_count);
     Ok(format!("COPY {row_count}"))
 }
 
-async fn send_messages(wire: &mut Wire, messages: &mut Vec<Bytes>) -> Result<(), Failure> {
+async fn send_messages(wire: &mut Wire, messages: &mut Vec<Bytes>, encoding: Encoding) -> Result<(), Failure> {
     for payload in messages.drain(..) {
+        let payload = match encoding.is_utf8() {
+            true => payload,
+            false => {
+                Bytes::from(encoding.encode(&String::from_utf8_lossy(&payload)).map_err(SqlError::from)?.into_owned())
+            }
+        };
         let message = begin_message(wire.output(), b'd');
         wire.output().put_slice(&payload);
         end_message(wire.output(), message);

@@ -1,10 +1,12 @@
-//! The extended query protocol: Parse, Bind, Describe, Execute, Close, Sync, pipelined as the client likes.
+//! The extended query protocol: Parse, Bind, Describe, Execute, Close, Sync. Clients may send any number of messages
+//! without waiting.
 //!
-//! What comes before a Sync is one transaction, unless BEGIN opened one: an implicit one is begun at the first Execute,
-//! unless the Sync stands right behind it. Then the statement is alone and commits by itself, which is the shorter way.
+//! All messages up to a Sync are one transaction, unless BEGIN has opened one. The first Execute begins an implicit
+//! transaction. If a Sync follows directly, the statement is alone: it commits by itself, which needs fewer steps.
 
 use std::mem;
 
+use bytes::Bytes;
 use datafusion::common::ScalarValue;
 use tokio_util::sync::CancellationToken;
 
@@ -15,38 +17,40 @@ use super::connection::Connection;
 use super::failure::{Failure, violation};
 use super::frontend::{Bind, Target};
 use super::parameters::{declared_type, read_parameter};
+use super::recode::is_text;
 use super::rows::{RowSource, resolve_formats};
 use super::{copy_in, copy_out};
 use crate::error::SqlError;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::session::{Prepared, TransactionStatus};
+use crate::sql::Statement;
 
-/// A statement that Parse made.
+/// A prepared statement.
 #[derive(Clone)]
 pub struct Saved {
-    /// `None`: its text is empty.
+    /// The analysed statement; `None` if its text is empty.
     prepared: Option<Prepared>,
-    /// Parameter types as the client declared them, 0 where it did not.
+    /// Parameter types that the client declared; 0 for undeclared ones.
     oids: Vec<u32>,
 }
 
-/// A statement with its parameters, and how far it ran.
+/// A statement with its parameters, and the state of its execution.
 pub struct Portal {
     prepared: Option<Prepared>,
-    /// Format codes for the result's columns.
+    /// Format codes of the result's columns.
     formats: Vec<i16>,
     token: CancellationToken,
     state: PortalState,
-    /// Of its parameters.
+    /// Memory that the parameters have taken from the budget.
     _held: Held,
 }
 
 enum PortalState {
     Bound(Vec<ScalarValue>),
     Streaming(RowSource),
-    /// All rows are sent. PostgreSQL answers a further Execute with none.
+    /// All rows were sent. As in PostgreSQL, a further Execute returns none.
     Exhausted(RowSource),
-    /// A statement without rows is run once.
+    /// A statement without rows was executed. It cannot be executed again.
     Done,
 }
 
@@ -57,6 +61,7 @@ impl Connection<'_> {
         } else if self.empty.contains(&name) || self.session.find_prepared(&name).is_ok() {
             return Err(SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")).into());
         }
+        self.session.begin_statement(Some(sql));
         let mut statements = self.session.parse(sql)?;
         if statements.len() > 1 {
             let message = "cannot insert multiple commands into a prepared statement";
@@ -70,6 +75,7 @@ impl Connection<'_> {
                 Some(running.guard(self.wire, self.session.prepare(statement, &known)).await?)
             }
         };
+        let oids = with_catalog_types(oids, prepared.as_ref());
         self.keep(&name, held);
         self.save(name, Saved { prepared, oids })?;
         backend::parse_complete(self.wire.output());
@@ -147,11 +153,17 @@ impl Connection<'_> {
             );
             return Err(violation(message));
         }
-        let format = self.session.format();
+        let (format, encoding) = (self.session.format(), self.wire.encoding());
         let values = types.iter().zip(&bind.parameters).zip(binary).enumerate();
         values
             .map(|(index, ((sql_type, value), is_binary))| {
                 let declared = saved.oids.get(index).copied().unwrap_or_default();
+                let is_text = is_text(&declared_type(declared).unwrap_or_else(|| sql_type.clone()), is_binary);
+                let value = value.as_ref().map(|value| match encoding.is_utf8() || !is_text {
+                    true => Ok(value.clone()),
+                    false => encoding.decode(value).map(|text| Bytes::from(text.into_owned())),
+                });
+                let value = value.transpose()?;
                 read_parameter(sql_type, declared, is_binary, value.as_ref(), &format)
                     .map_err(|error| in_parameter(error, &bind.portal, index + 1))
             })
@@ -164,6 +176,11 @@ impl Connection<'_> {
                 let saved = self.find(name)?;
                 backend::parameter_description(self.wire.output(), saved.parameter_oids());
                 self.describe_rows(saved.columns(), &[])
+            }
+            // DECLARE creates a portal, too.
+            Target::Portal(name) if !self.portals.contains_key(name) => {
+                let columns = self.session.cursor_columns(name).ok_or_else(|| no_portal(name))?;
+                self.describe_rows(Some(&columns), &[])
             }
             Target::Portal(name) => {
                 let portal = self.portals.get(name).ok_or_else(|| no_portal(name))?;
@@ -200,9 +217,9 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// `rows_max`: 0 or less for all.
+    /// Executes a portal. A `rows_max` of 0 or less returns all rows.
     pub(super) async fn execute(&mut self, name: &str, rows_max: i32) -> Result<(), Failure> {
-        // Taken out while it runs: an error drops it, as it drops all others.
+        // Removed while it runs, since an error must drop it like all other portals.
         let mut portal = self.portals.remove(name).ok_or_else(|| no_portal(name))?;
         let rows_max = u64::try_from(rows_max).ok().filter(|max| *max > 0).unwrap_or(u64::MAX);
         let before = self.session.transaction_status();
@@ -247,6 +264,7 @@ impl Connection<'_> {
         rows_max: u64,
     ) -> Result<PortalState, Failure> {
         self.door.counters.statements.add(1);
+        self.session.begin_statement(None);
         if self.implicit || !self.wire.next_is_sync() {
             self.session.begin_implicit().await;
             self.implicit = true;
@@ -309,7 +327,7 @@ impl Saved {
         self.prepared.as_ref()?.columns.as_deref()
     }
 
-    /// Those the client declared, the inferred ones for the rest.
+    /// The declared types of the parameters, completed by the inferred ones.
     fn parameter_oids(&self) -> Vec<u32> {
         let inferred = self.prepared.as_ref().map_or(&[][..], |prepared| &prepared.parameters);
         (0..inferred.len().max(self.oids.len()))
@@ -325,7 +343,21 @@ impl Saved {
 const TEXT_OID: u32 = 25;
 const UNKNOWN_OID: u32 = 705;
 
-/// PostgreSQL's context of a parameter that could not be read, below the value's own.
+/// Adds types that follow from casts in the statement to the declared ones.
+fn with_catalog_types(mut oids: Vec<u32>, prepared: Option<&Prepared>) -> Vec<u32> {
+    let Some(Statement::Query(query)) = prepared.map(|prepared| &prepared.statement) else { return oids };
+    for (index, catalog_type) in query.catalog_parameters() {
+        if oids.len() <= index {
+            oids.resize(index + 1, 0);
+        }
+        if oids[index] == 0 {
+            oids[index] = catalog_type.oid();
+        }
+    }
+    oids
+}
+
+/// Adds the parameter's number to the context of an error, as PostgreSQL does.
 fn in_parameter(mut error: SqlError, portal: &str, number: usize) -> SqlError {
     let place = match portal {
         "" => format!("unnamed portal parameter ${number}"),
@@ -345,10 +377,11 @@ fn result_formats(codes: &[i16], column_count: usize) -> Result<Vec<bool>, SqlEr
     })
 }
 
-/// The client decodes rows by what it was told at Parse; a table that changed since must not surprise it.
+/// Fails if the result's types have changed since Parse, because a table was altered. The client would decode the rows
+/// by the old types.
 fn check_columns(told: Option<&[OutputColumn]>, now: &[OutputColumn]) -> Result<(), SqlError> {
     let same = |told: &[OutputColumn]| {
-        told.len() == now.len() && told.iter().zip(now).all(|(a, b)| a.sql_type.oid() == b.sql_type.oid())
+        told.len() == now.len() && told.iter().zip(now).all(|(a, b)| a.type_oid() == b.type_oid())
     };
     match told {
         Some(told) if !same(told) => Err(SqlError::unsupported("cached plan must not change result type")),

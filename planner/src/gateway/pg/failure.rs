@@ -1,21 +1,21 @@
-//! How a request ends when it does not end well: with an error that the client may go on after, or with the connection.
+//! Failures of a request: errors after which the connection continues, and those that end it.
 
 use std::io;
 
 use crate::error::SqlError;
 
-/// The connection is over.
+/// The end of a connection.
 #[derive(Debug)]
 pub enum Ended {
-    /// The client went away or said goodbye; there is nobody to tell.
+    /// The client has disconnected, so no message can be sent.
     Closed,
-    /// To be told as FATAL before the socket closes.
+    /// An error to be sent as FATAL before the socket is closed.
     Fatal(SqlError),
 }
 
 #[derive(Debug)]
 pub enum Failure {
-    /// Told as ERROR; the connection goes on.
+    /// An error to be sent as ERROR. The connection continues.
     Error(SqlError),
     Ended(Ended),
 }
@@ -32,7 +32,7 @@ impl From<Ended> for Failure {
     }
 }
 
-/// A socket that fails is a client that went away.
+/// An error of the socket means that the client has disconnected.
 impl From<io::Error> for Ended {
     fn from(_: io::Error) -> Self {
         Self::Closed
@@ -45,12 +45,12 @@ impl From<io::Error> for Failure {
     }
 }
 
-/// 08P01: the client broke the protocol.
+/// Error 08P01 for a violation of the protocol.
 pub fn violation(message: impl Into<String>) -> SqlError {
     SqlError::new("08P01", message)
 }
 
-/// 57P01: what clients hear when the node goes down.
+/// Error 57P01 for clients that are connected during a shutdown.
 pub fn shutting_down() -> SqlError {
     SqlError::new("57P01", "terminating connection due to administrator command")
 }

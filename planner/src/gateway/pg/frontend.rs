@@ -1,20 +1,21 @@
-//! Messages from the client. Frames are cut and their bodies read here rather than by pgwire, whose decoders trust the
-//! counts inside a body: a short Bind makes them panic. Here every read is checked, and a bad body is 08P01.
+//! Messages from the client. They are parsed here and not by pgwire, whose decoders trust the counts within a message
+//! and panic for a truncated Bind. Here every read is checked, and an invalid message gives 08P01.
 
 use bytes::Bytes;
+use meridian_pgtypes::Encoding;
 
 use super::budget::Held;
 use super::failure::violation;
 use crate::error::SqlError;
 
-/// Longest Query, Parse, Bind and CopyData: PostgreSQL's `PQ_LARGE_MESSAGE_LIMIT`, in bytes with the length word.
+/// Maximum size of Query, Parse, Bind and CopyData, including the length: PostgreSQL's `PQ_LARGE_MESSAGE_LIMIT`.
 pub const LARGE_MESSAGE_BYTES_MAX: usize = 0x3fff_fffe;
-/// Longest message of the other kinds: PostgreSQL's `PQ_SMALL_MESSAGE_LIMIT`.
+/// Maximum size of all other messages: PostgreSQL's `PQ_SMALL_MESSAGE_LIMIT`.
 pub const SMALL_MESSAGE_BYTES_MAX: usize = 10_000;
-/// Kind byte and length word.
+/// Size of a message's head: its kind and its length.
 pub const HEAD_BYTES: usize = 5;
 
-/// Kind and body length of a message whose first bytes arrived.
+/// Kind and body length of a message whose head has arrived.
 ///
 /// ```text
 /// 0     1         5
@@ -27,7 +28,8 @@ pub struct Head {
 }
 
 impl Head {
-    /// `None` while fewer than [`HEAD_BYTES`] arrived. An `Err` leaves no way to find the next message.
+    /// Reads a head; `None` if fewer than [`HEAD_BYTES`] have arrived. After an error, the next message cannot be
+    /// found.
     pub fn peek(input: &[u8]) -> Result<Option<Self>, SqlError> {
         let Some((&kind, rest)) = input.split_first() else { return Ok(None) };
         let max = match kind {
@@ -43,20 +45,20 @@ impl Head {
         Ok(Some(Self { kind, body_bytes: length - 4 }))
     }
 
-    /// Bytes of the whole message.
+    /// Size of the whole message.
     pub fn message_bytes(self) -> usize {
         HEAD_BYTES + self.body_bytes
     }
 }
 
-/// A message, its body not yet read.
+/// A message whose body has not been parsed.
 #[derive(Debug)]
 pub struct Frame {
     pub kind: u8,
     pub body: Bytes,
-    /// Why there is no body: nobody could hold it.
+    /// Error for a message that was too large for the memory. Its body was skipped.
     pub refusal: Option<SqlError>,
-    /// What it takes of the gateway's memory.
+    /// Memory that the message has taken from the budget.
     pub held: Held,
 }
 
@@ -79,7 +81,7 @@ pub enum Request {
     Sync,
     Terminate,
     FunctionCall,
-    /// CopyDone and CopyFail outside COPY: the tail of a COPY that failed here first.
+    /// CopyDone or CopyFail outside of a COPY: the end of a COPY that failed earlier on our side.
     CopyTail,
 }
 
@@ -87,14 +89,14 @@ pub enum Request {
 pub struct Bind {
     pub portal: String,
     pub statement: String,
-    /// Format codes of the parameters: none (all text), one for all, or one each.
+    /// Format codes of the parameters: none if all are text, one for all, or one for each.
     pub formats: Vec<i16>,
     pub parameters: Vec<Option<Bytes>>,
-    /// Format codes of the result's columns, in the same way.
+    /// Format codes of the result's columns, in the same form.
     pub result_formats: Vec<i16>,
 }
 
-/// What Describe and Close name.
+/// The object of Describe and Close.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Target {
     Statement(String),
@@ -102,11 +104,12 @@ pub enum Target {
 }
 
 impl Frame {
-    pub fn request(&self) -> Result<Request, SqlError> {
+    /// Parses the message. `encoding` is that of the client's texts.
+    pub fn request(&self, encoding: Encoding) -> Result<Request, SqlError> {
         if let Some(refusal) = &self.refusal {
             return Err(refusal.clone());
         }
-        let mut body = Body { frame: &self.body, rest: &self.body };
+        let mut body = Body { frame: &self.body, rest: &self.body, encoding };
         let request = match self.kind {
             b'Q' => Request::Query(body.text()?),
             b'P' => Request::Parse { name: body.text()?, sql: body.text()?, oids: body.list(Body::u32)? },
@@ -124,16 +127,17 @@ impl Frame {
         if body.rest.is_empty() { Ok(request) } else { Err(violation("invalid message format")) }
     }
 
-    /// The reason in a CopyFail.
+    /// The reason that the client gives in a CopyFail.
     pub fn copy_fail_reason(&self) -> Result<String, SqlError> {
-        Body { frame: &self.body, rest: &self.body }.text()
+        Body { frame: &self.body, rest: &self.body, encoding: Encoding::Utf8 }.text()
     }
 }
 
-/// A body as far as it was not read yet.
+/// A message body, with the part that has not been read yet.
 struct Body<'a> {
     frame: &'a Bytes,
     rest: &'a [u8],
+    encoding: Encoding,
 }
 
 impl<'a> Body<'a> {
@@ -167,18 +171,19 @@ impl<'a> Body<'a> {
         self.array().map(i32::from_be_bytes)
     }
 
-    /// A string that ends with a zero byte.
+    /// Reads a string that ends with a zero byte.
     fn text(&mut self) -> Result<String, SqlError> {
         let end = memchr::memchr(0, self.rest).ok_or_else(|| violation("invalid string in message"))?;
-        let text = utf8(self.take(end)?)?.to_owned();
+        let text = self.encoding.decode(self.take(end)?)?;
+        let text = utf8(&text)?.to_owned();
         self.take(1)?;
         Ok(text)
     }
 
-    /// A u16 count and that many elements.
+    /// Reads a list: a u16 with the number of elements, then the elements.
     fn list<T>(&mut self, element: impl Fn(&mut Self) -> Result<T, SqlError>) -> Result<Vec<T>, SqlError> {
         let count = self.u16()?;
-        // Grown as elements are found: a count alone may not make us reserve memory.
+        // Not allocated in advance: a wrong count must not reserve memory.
         let mut list = Vec::new();
         for _ in 0..count {
             list.push(element(self)?);
@@ -196,7 +201,7 @@ impl<'a> Body<'a> {
         })
     }
 
-    /// A length and that many bytes; length -1 is NULL.
+    /// Reads a value: its length, then its bytes. A length of -1 means NULL.
     fn value(&mut self) -> Result<Option<Bytes>, SqlError> {
         match self.i32()? {
             -1 => Ok(None),
@@ -218,7 +223,7 @@ impl<'a> Body<'a> {
     }
 }
 
-/// Client text, which is UTF-8 here, or 22021 with the offending bytes as PostgreSQL shows them.
+/// Checks that a text is valid UTF-8. The error 22021 shows the invalid bytes as PostgreSQL does.
 pub fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {
     std::str::from_utf8(bytes).map_err(|error| {
         let bad = &bytes[error.valid_up_to()..];
@@ -233,7 +238,7 @@ mod tests {
     use super::*;
 
     fn request(kind: u8, body: &'static [u8]) -> Result<Request, SqlError> {
-        Frame { kind, body: Bytes::from_static(body), refusal: None, held: Held::default() }.request()
+        Frame { kind, body: Bytes::from_static(body), refusal: None, held: Held::default() }.request(Encoding::Utf8)
     }
 
     fn refused(kind: u8, body: &'static [u8]) -> (String, String) {

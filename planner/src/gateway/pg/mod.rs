@@ -1,13 +1,16 @@
 //! The PostgreSQL door: protocol 3.0 and 3.2 on TCP.
 //!
-//! Message layouts of the answers are pgwire's; the connection loop is ours, because cancel, COPY, pipelining and the
-//! recovery after errors all need the socket and the session in one hand. One task per connection; it ends alone when
-//! its client breaks the protocol.
+//! Layouts of outgoing messages are pgwire's. The connection loop is our own, because cancellation, COPY, pipelining
+//! and the recovery after errors all need both the socket and the session. Each connection has its own task, so a
+//! client that violates the protocol ends only its own connection.
 //!
-//! Modules in order: memory for messages ([`budget`]), messages in ([`frontend`]), messages out ([`backend`]), the
-//! buffered socket ([`wire`]), statements that can be stopped ([`cancel`]), start-up, values and rows, COPY, and the loop
-//! ([`connection`]) with its two dialects, simple and extended queries.
+//! Modules in order: memory for messages ([`budget`]), incoming messages ([`frontend`]), outgoing messages
+//! ([`backend`]), the buffered socket ([`wire`]), cancellation of statements ([`cancel`]), start-up, values and rows,
+//! COPY, and the connection loop ([`connection`]) with simple and extended queries. Until the gateway has started, the
+//! [`waiting_room`] answers clients.
 
+mod access_rules;
+mod admission;
 mod backend;
 mod budget;
 mod cancel;
@@ -17,10 +20,16 @@ mod copy_out;
 mod extended;
 mod failure;
 mod frontend;
+mod idle;
+mod keepalive;
 mod parameters;
+mod recode;
 mod rows;
+mod sasl;
 mod simple;
 mod startup;
+mod tls;
+mod waiting_room;
 mod wire;
 
 use std::net::SocketAddr;
@@ -35,27 +44,30 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+pub use self::admission::Admission;
 use self::budget::Budget;
 use self::cancel::{Cause, Registry};
 use self::failure::Ended;
+pub use self::waiting_room::WaitingRoom;
 use self::wire::Wire;
 use super::counters::Counters;
 use crate::context::GatewayContext;
 use crate::error::SqlError;
 
-/// Pause after a failed accept. The usual cause, no free file descriptor, does not pass by asking again at once.
+/// Pause after a failed accept. The usual cause is a lack of file descriptors, which an immediate retry would not cure.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(100);
-/// What statements that outlived the drain time get to notice their cancellation.
+/// Time for statements to react to their cancellation after the drain time.
 const CANCEL_GRACE: Duration = Duration::from_secs(1);
-/// What a client gets to read its last error before the socket closes.
+/// Time for a client to read its last error before the socket is closed.
 const FAREWELL: Duration = Duration::from_millis(500);
 
-/// What all connections of this door share.
+/// State that all connections of this door share.
 pub struct Door {
     context: Arc<GatewayContext>,
     counters: Arc<Counters>,
     registry: Registry,
     connections_max: usize,
+    admission: Admission,
     budget: Arc<Budget>,
     closing: CancellationToken,
 }
@@ -66,15 +78,16 @@ impl Door {
         counters: Arc<Counters>,
         connections_max: usize,
         message_bytes_max: usize,
+        admission: Admission,
         closing: CancellationToken,
     ) -> Self {
         let registry = Registry::new(context.node);
         let budget = Arc::new(Budget::new(message_bytes_max));
-        Self { context, counters, registry, connections_max, budget, closing }
+        Self { context, counters, registry, connections_max, admission, budget, closing }
     }
 }
 
-/// Accepts clients until the door closes, then waits for them up to `drain`.
+/// Accepts clients until the door closes. Then waits up to `drain` for their connections to end.
 pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
     let mut tasks = JoinSet::new();
     loop {
@@ -82,7 +95,8 @@ pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
             () = door.closing.cancelled() => break,
             accepted = listener.accept() => match accepted {
                 Ok((stream, peer)) => {
-                    // Cancel requests and start-ups come on top of the sessions; beyond twice the limit nobody is heard.
+                    // Cancel requests and clients in their start-up need tasks beyond the sessions. Above twice the
+                    // limit, clients are refused without reading anything.
                     let crowded = tasks.len() >= door.connections_max.saturating_mul(2);
                     tasks.spawn(serve(Arc::clone(&door), stream, peer, crowded));
                 }
@@ -107,7 +121,7 @@ async fn finish(door: &Door, mut tasks: JoinSet<()>, drain: Duration) {
     tasks.shutdown().await;
 }
 
-/// Whether all tasks ended before `deadline`.
+/// Waits for all tasks. Returns whether they ended before `deadline`.
 async fn wait_for_all(tasks: &mut JoinSet<()>, deadline: Instant) -> bool {
     loop {
         match timeout_at(deadline, tasks.join_next()).await {
@@ -126,7 +140,7 @@ fn log_join(ended: Result<(), tokio::task::JoinError>) {
     }
 }
 
-/// One client, from its first byte to its last.
+/// Serves one client for the whole life of its connection.
 async fn serve(door: Arc<Door>, stream: TcpStream, peer: SocketAddr, crowded: bool) {
     if let Err(error) = stream.set_nodelay(true) {
         debug!(%peer, error = %error, "could not set TCP_NODELAY");
@@ -150,8 +164,8 @@ async fn serve(door: Arc<Door>, stream: TcpStream, peer: SocketAddr, crowded: bo
     }
 }
 
-/// Tells the last error and lets the client read it: closing at once, with its bytes unread, would reset the connection
-/// and take the message with it.
+/// Sends the last error, and gives the client time to read it. If the socket were closed at once while it has unread
+/// input, the connection would be reset, and the message lost.
 async fn farewell(wire: &mut Wire, error: &SqlError) {
     backend::error(wire.output(), backend::Severity::Fatal, error);
     let deadline = Instant::now() + FAREWELL;

@@ -1,7 +1,7 @@
-//! Parameters of a Bind into values.
+//! Converts the parameters of a Bind to values.
 //!
-//! Clients declare types that we do not hold in columns, because PostgreSQL's catalogs have them. Such a value is read
-//! as the type that it is written like.
+//! Clients may declare types that only PostgreSQL's catalogs have. Such a value is read as the type with the same
+//! representation.
 
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
@@ -9,10 +9,14 @@ use meridian_pgtypes::{Format, ValueError, from_binary, from_text};
 use meridian_proto::SqlType;
 
 use crate::error::SqlError;
+use crate::sql::catalog_types::CatalogType;
+use crate::sql::functions::convert::cast_value;
 
 const OID_JSON: u32 = 114;
+/// OID of `oid[]`.
+const OID_ARRAY: u32 = 1028;
 
-/// The type that a client declared by OID; `None` where it left the choice to us or named one that we do not know.
+/// The type for an OID that a client declared. `None` if the client declared none, or an unknown one.
 pub fn declared_type(oid: u32) -> Option<SqlType> {
     Some(match oid {
         16 => SqlType::Bool,
@@ -47,7 +51,7 @@ fn array_element(oid: u32) -> Option<SqlType> {
     Some(match oid {
         1000 => SqlType::Bool,
         1001 => SqlType::Bytea,
-        1016 => SqlType::Int8,
+        1016 | OID_ARRAY => SqlType::Int8,
         1005 => SqlType::Int2,
         1007 => SqlType::Int4,
         // name[], text[], bpchar[]
@@ -67,7 +71,8 @@ fn array_element(oid: u32) -> Option<SqlType> {
     })
 }
 
-/// One parameter as the statement wants it. `declared`: the client's OID for it, 0 for none; the bytes follow that type.
+/// Reads a parameter as a value of the type `wanted`. `declared` is the OID that the client declared, or 0. The bytes
+/// are in the format of the declared type.
 pub fn read_parameter(
     wanted: &SqlType,
     declared: u32,
@@ -81,7 +86,10 @@ pub fn read_parameter(
     let sent = declared_type(declared).unwrap_or_else(|| wanted.clone());
     let array = match (is_binary, <[u8; 4]>::try_from(&bytes[..])) {
         (true, Ok(oid)) if is_oid(declared) => from_text(&sent, u32::from_be_bytes(oid).to_string().as_bytes(), format),
-        // json has no binary form of its own, jsonb's starts with a version.
+        (true, _) if declared == OID_ARRAY => {
+            from_binary(&SqlType::Array(Box::new(SqlType::Int4)), &as_integers(bytes))
+        }
+        // json has no binary format of its own, whereas jsonb's begins with a version.
         (true, _) if declared != OID_JSON => from_binary(&sent, bytes),
         _ => from_text(&sent, bytes, format),
     };
@@ -90,7 +98,18 @@ pub fn read_parameter(
         return Ok(value);
     }
     let message = || format!("parameter of type {sent} cannot be taken as {wanted}");
-    value.cast_to(&wanted.arrow()).map_err(|_| SqlError::new("42804", message()))
+    cast_value(&value, wanted, format).map_err(|_| SqlError::new("42804", message()))
+}
+
+/// Marks a binary array of OIDs as an array of integers, which have the same size.
+fn as_integers(array: &[u8]) -> Vec<u8> {
+    let mut array = array.to_vec();
+    if let Some(element_type) = array.get_mut(8..12)
+        && *element_type == CatalogType::Oid.oid().to_be_bytes()
+    {
+        element_type.copy_from_slice(&SqlType::Int4.oid().to_be_bytes());
+    }
+    array
 }
 
 fn internal(error: &datafusion::error::DataFusionError) -> SqlError {
@@ -110,6 +129,10 @@ impl From<ValueError> for SqlError {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    /// The binary form of `{16,1184}::oid[]`.
+    const TWO_OIDS: &[u8] =
+        b"\0\0\0\x01\0\0\0\0\0\0\0\x1a\0\0\0\x02\0\0\0\x01\0\0\0\x04\0\0\0\x10\0\0\0\x04\0\0\x04\xa0";
 
     fn read(wanted: &SqlType, declared: u32, is_binary: bool, bytes: &'static [u8]) -> Result<ScalarValue, String> {
         let bytes = Bytes::from_static(bytes);
@@ -151,6 +174,8 @@ mod tests {
         assert_eq!(read(&SqlType::Int4, 23, true, b"\0\0\0\x07"), Ok(ScalarValue::Int32(Some(7))));
         assert_eq!(read(&SqlType::Int8, 23, true, b"\0\0\0\x07"), Ok(ScalarValue::Int64(Some(7))));
         assert_eq!(read(&SqlType::Int8, 26, true, b"\xff\0\0\0"), Ok(ScalarValue::Int64(Some(0xff00_0000))));
+        let oids = read(&SqlType::Array(Box::new(SqlType::Int8)), OID_ARRAY, true, TWO_OIDS).unwrap();
+        assert_eq!(oids.to_string(), "[16, 1184]");
         assert_eq!(read(&SqlType::Int4, 0, true, b"\0\x07"), Err("08P01".to_owned()));
         assert_eq!(read(&SqlType::Int4, 0, true, b"\0\0\0\x07\0"), Err("22P03".to_owned()));
         assert_eq!(read(&SqlType::Int4, 0, false, b"x"), Err("22P02".to_owned()));

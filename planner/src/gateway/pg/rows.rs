@@ -1,30 +1,31 @@
-//! Rows to the client: DataRow messages written straight from Arrow arrays into the output buffer.
+//! Sends rows to the client. DataRow messages are written directly from Arrow arrays to the output buffer.
 
 use arrow::array::RecordBatch;
 use bytes::BytesMut;
 use futures::StreamExt;
-use meridian_pgtypes::{ColumnWriter, DataRowWriter, Encoder, Format};
+use meridian_pgtypes::{ColumnWriter, DataRowWriter, Encoder, Encoding, Format};
 
 use super::cancel::Running;
 use super::failure::Failure;
+use super::recode::{is_text, recode_row};
 use super::wire::Wire;
 use crate::error::SqlError;
 use crate::outcome::{OutputColumn, RowStream};
 
-/// A result that is being sent, perhaps in several goes.
+/// A result that is sent in one or more parts, as Execute asks for them.
 pub struct RowSource {
     columns: Vec<OutputColumn>,
     rows: RowStream,
-    /// What the last go left of its batch.
+    /// Rows of the last batch that were not sent yet.
     rest: Option<RecordBatch>,
     tag: &'static str,
 }
 
-/// One go.
+/// One part of a result.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Sent {
     pub rows: u64,
-    /// The stream ended. A go that ends by its limit does not look whether there is more.
+    /// Whether the result has ended. After a part that reached its limit this is false, even if no rows are left.
     pub is_end: bool,
 }
 
@@ -33,7 +34,7 @@ impl RowSource {
         Self { columns, rows, rest: None, tag }
     }
 
-    /// Sends up to `rows_max` rows. `binary`: the format, one per column.
+    /// Sends up to `rows_max` rows. `binary` has the format of each column.
     pub async fn send(
         &mut self,
         wire: &mut Wire,
@@ -52,7 +53,8 @@ impl RowSource {
                 },
             };
             let count = usize::try_from(rows_max - sent).unwrap_or(usize::MAX).min(batch.num_rows());
-            let mut rows = RowEncoder::try_new(&self.columns, &batch.slice(0, count), format, binary)?;
+            let slice = batch.slice(0, count);
+            let mut rows = RowEncoder::try_new(&self.columns, &slice, format, binary, wire.encoding())?;
             rows.send(wire).await?;
             sent += count as u64;
             self.rest = (count < batch.num_rows()).then(|| batch.slice(count, batch.num_rows() - count));
@@ -64,13 +66,13 @@ impl RowSource {
         self.columns.len()
     }
 
-    /// The command tag after a last go of `rows` rows.
+    /// The command tag for a last part with `rows` rows.
     pub fn complete_tag(&self, rows: u64) -> String {
         complete_tag(self.tag, rows)
     }
 }
 
-/// PostgreSQL counts the rows of these commands; SHOW, EXPLAIN and the like have a bare tag.
+/// Appends the number of rows to the tags that have one in PostgreSQL. SHOW, EXPLAIN and similar commands have none.
 fn complete_tag(tag: &str, rows: u64) -> String {
     let counted = ["SELECT", "INSERT", "UPDATE", "DELETE", "MERGE", "FETCH", "MOVE", "COPY"];
     match tag.split_once(' ').map_or(tag, |(word, _)| word) {
@@ -79,7 +81,7 @@ fn complete_tag(tag: &str, rows: u64) -> String {
     }
 }
 
-/// The next batch that has rows, unless the statement is stopped first.
+/// The next batch with rows; fails if the statement is cancelled first.
 pub async fn next_batch(
     rows: &mut RowStream,
     wire: &mut Wire,
@@ -93,10 +95,13 @@ pub async fn next_batch(
     }
 }
 
-/// Writes the rows of one batch.
+/// Encodes the rows of one batch.
 struct RowEncoder {
     writer: DataRowWriter,
     row_count: usize,
+    encoding: Encoding,
+    /// Tells for each column whether it is sent as text.
+    texts: Vec<bool>,
 }
 
 impl RowEncoder {
@@ -105,40 +110,52 @@ impl RowEncoder {
         batch: &RecordBatch,
         format: &Format,
         binary: &[bool],
+        encoding: Encoding,
     ) -> Result<Self, SqlError> {
         if batch.num_columns() != columns.len() || binary.len() != columns.len() {
             let message = format!("internal error: a row of {} columns for {}", batch.num_columns(), columns.len());
             return Err(SqlError::new("XX000", message));
         }
         let values = columns.iter().zip(batch.columns()).map(|(of, array)| Encoder::new(&of.sql_type, array, format));
-        let columns = values.zip(binary).map(|(values, &is_binary)| ColumnWriter { values, is_binary });
-        Ok(Self { writer: DataRowWriter::new(columns.collect()), row_count: batch.num_rows() })
+        let writers = values.zip(binary).map(|(values, &is_binary)| ColumnWriter { values, is_binary });
+        let texts = columns.iter().zip(binary).map(|(column, is_binary)| is_text(&column.sql_type, *is_binary));
+        let (writer, texts) = (DataRowWriter::new(writers.collect()), texts.collect());
+        Ok(Self { writer, row_count: batch.num_rows(), encoding, texts })
     }
 
     async fn send(&mut self, wire: &mut Wire) -> Result<(), Failure> {
         let mut next = 0;
         while next < self.row_count {
             let room = wire.output_room();
-            next = self.encode(wire.output(), next, room);
+            next = self.encode(wire.output(), next, room)?;
             wire.flush_if_large().await?;
         }
         Ok(())
     }
 
-    /// Writes rows from `first` on until they take at least `bytes_enough`; returns the row after the last.
-    fn encode(&mut self, output: &mut BytesMut, first: usize, bytes_enough: usize) -> usize {
+    /// Encodes rows from `first` on until they have at least `bytes_enough` bytes. Returns the index of the next row.
+    fn encode(&mut self, output: &mut BytesMut, first: usize, bytes_enough: usize) -> Result<usize, SqlError> {
         let start = output.len();
         for row in first..self.row_count {
+            let place = output.len();
             self.writer.write(row, output);
+            if !self.encoding.is_utf8()
+                && let Err(error) = recode_row(output, place, &self.texts, self.encoding)
+            {
+                // Half a message would corrupt the error that follows.
+                output.truncate(place);
+                return Err(error.into());
+            }
             if output.len() - start >= bytes_enough {
-                return row + 1;
+                return Ok(row + 1);
             }
         }
-        self.row_count
+        Ok(self.row_count)
     }
 }
 
-/// The formats of `count` columns or parameters from the codes of a Bind: none (all text), one for all, or one each.
+/// The formats of `count` columns or parameters from the codes of a Bind: none if all are text, one for all, or one for
+/// each.
 pub fn resolve_formats(codes: &[i16], count: usize) -> Result<Option<Vec<bool>>, SqlError> {
     let is_binary = |code: &i16| match code {
         0 => Ok(false),

@@ -1,4 +1,5 @@
-//! The simple query protocol: a text with any number of statements, each answered in full before the next.
+//! The simple query protocol. A text may have several statements, each of which is answered completely before the next
+//! one starts.
 
 use tokio_util::sync::CancellationToken;
 
@@ -14,9 +15,10 @@ use crate::sql::Statement;
 
 impl Connection<'_> {
     pub(super) async fn query(&mut self, sql: &str) -> Result<(), Failure> {
-        // As in PostgreSQL, a simple query ends what an unfinished pipeline left behind.
+        // As in PostgreSQL, a simple query removes the unnamed statement and portal.
         self.unnamed = None;
         self.portals.remove("");
+        self.session.begin_statement(Some(sql));
         let statements = self.session.parse(sql)?;
         if statements.is_empty() {
             backend::empty_query(self.wire.output());
@@ -24,7 +26,7 @@ impl Connection<'_> {
         let count = statements.len();
         for (index, statement) in statements.into_iter().enumerate() {
             if count > 1 {
-                // Again before each: a COMMIT among them ends the implicit transaction of those before it only.
+                // Repeated for each statement, since a COMMIT among them ends the implicit transaction.
                 self.session.begin_implicit().await;
                 self.implicit = true;
             }
@@ -49,7 +51,7 @@ impl Connection<'_> {
             Outcome::Empty => None,
         };
         if is_last {
-            // Before its tag, so that a commit that fails is not preceded by the message that all went well.
+            // Committed before the command tag is sent, so that a failed commit does not follow a message of success.
             self.end_implicit().await?;
         }
         self.tell_notices();
@@ -60,7 +62,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    /// All rows in text; returns the tag.
+    /// Sends all rows as text, and returns the command tag.
     async fn send_all(
         &mut self,
         running: &Running,

@@ -1,51 +1,59 @@
-//! From a client's first byte to the first ReadyForQuery: encryption requests, cancel requests, the protocol version,
-//! who may come in, and the session's first parameters.
+//! The start of a connection, up to the first ReadyForQuery: requests for encryption, cancel requests, protocol
+//! version, authorization, and the session's first parameters.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::BufMut;
+use meridian_proto::role::Role;
 use tokio::time::timeout;
 use tracing::debug;
 
+use super::admission::authorize;
 use super::cancel::{CANCEL_REQUEST, Registered};
 use super::failure::{Ended, violation};
 use super::frontend::utf8;
+use super::tls::Identity;
 use super::wire::Wire;
 use super::{Door, backend};
 use crate::error::SqlError;
 use crate::session::Session;
 
-/// PostgreSQL's `authentication_timeout`.
+/// Maximum duration of the start-up, as PostgreSQL's `authentication_timeout`.
 const STARTUP_MAX: Duration = Duration::from_secs(60);
-/// PostgreSQL's `MAX_STARTUP_PACKET_LENGTH`.
+/// Maximum size of a start-up packet: PostgreSQL's `MAX_STARTUP_PACKET_LENGTH`.
 const PACKET_BYTES_MAX: usize = 10_000;
 const SSL_REQUEST: u32 = 80_877_103;
 const GSS_REQUEST: u32 = 80_877_104;
 const VERSION_3_0: u32 = 3 << 16;
 const VERSION_3_2: u32 = (3 << 16) | 2;
-/// Bytes of the cancel secret: what 3.0 has room for, and what PostgreSQL 18 sends by 3.2.
+/// Size of the secret for cancel requests: the fixed size of protocol 3.0, and what PostgreSQL 18 sends with 3.2.
 const SECRET_BYTES_3_0: usize = 4;
 const SECRET_BYTES_3_2: usize = 32;
-/// The one user and the one database until roles and databases exist.
-const USER: &str = "meridian";
-const DATABASE: &str = "meridian";
 
-/// A client that came in.
+/// A client that has completed its start-up.
 pub struct Admitted {
     pub session: Session,
     pub registered: Registered,
 }
 
-/// Client and server's first talk. `Ok(None)`: a cancel request, all done.
+/// Performs the start-up. Returns `None` for a cancel request, which is handled here.
 pub async fn admit(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<Admitted>, Ended> {
-    let talk = timeout(STARTUP_MAX, negotiate(wire));
-    let opening = tokio::select! {
+    let talk = timeout(STARTUP_MAX, talk(door, wire, peer));
+    let (startup, role) = tokio::select! {
         () = door.closing.cancelled() => return Err(Ended::Fatal(going_down())),
-        opening = talk => opening.map_err(|_| Ended::Closed)??,
+        talked = talk => match talked.map_err(|_| Ended::Closed)?? {
+            Some(talked) => talked,
+            None => return Ok(None),
+        },
     };
-    match opening {
+    enter(door, wire, peer, startup, &role).map(Some).map_err(Ended::Fatal)
+}
+
+/// Everything that waits for the client: encryption, its first packet, its password.
+async fn talk(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<(Startup, Arc<Role>)>, Ended> {
+    match negotiate(wire, door.admission.identity.as_ref()).await? {
         Opening::Cancel { pid, secret } => {
             let catalog = door.context.cluster.catalog.current();
             if door.registry.cancel(&catalog, pid, &secret).await {
@@ -53,28 +61,37 @@ pub async fn admit(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
             }
             Ok(None)
         }
-        Opening::Startup(startup) => enter(door, wire, peer, startup).map(Some).map_err(Ended::Fatal),
+        Opening::Startup(startup) => {
+            let role = authorize(door, wire, peer, &startup.user, &startup.database).await?;
+            Ok(Some((startup, role)))
+        }
     }
 }
 
-/// What the first packet that is not about encryption asks for.
-enum Opening {
+/// The first packet that does not ask for encryption.
+pub enum Opening {
     Cancel { pid: i32, secret: Vec<u8> },
     Startup(Startup),
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Startup {
+pub struct Startup {
     version: u32,
     user: String,
     database: String,
-    /// All other parameters; `options` first, which the session takes apart.
+    /// All other parameters. `options` comes first, and is parsed by the session.
     settings: Vec<(String, String)>,
-    /// `_pq_.` options, none of which we know.
+    /// Names of protocol options (`_pq_.`), none of which are supported.
     unknown: Vec<String>,
 }
 
-async fn negotiate(wire: &mut Wire) -> Result<Opening, Ended> {
+/// `identity`: the server's certificate; without one, requests for TLS are refused.
+pub async fn negotiate(wire: &mut Wire, identity: Option<&Identity>) -> Result<Opening, Ended> {
+    if let Some(identity) = identity
+        && wire.begins_encrypted().await?
+    {
+        wire.encrypt(identity)?;
+    }
     let (mut ssl_asked, mut gss_asked) = (false, false);
     loop {
         let length = word(&wire.take_exact(4).await?) as usize;
@@ -89,11 +106,19 @@ async fn negotiate(wire: &mut Wire) -> Result<Opening, Ended> {
             CANCEL_REQUEST => return read_cancel(body).map_err(Ended::Fatal),
             _ => return read_startup(code, body).map(Opening::Startup).map_err(Ended::Fatal),
         }
-        // TLS and GSS are refused, the client may go on in the clear. Bytes that it sent ahead would be a man in the middle's.
+        // Data that arrives before our answer could have been injected by an attacker.
         if wire.has_input() {
             return Err(Ended::Fatal(violation("received unencrypted data after an encryption request")));
         }
-        wire.output().put_u8(b'N');
+        match identity.filter(|_| code == SSL_REQUEST && wire.tls().is_none()) {
+            Some(identity) => {
+                wire.output().put_u8(b'S');
+                wire.flush().await?;
+                wire.encrypt(identity)?;
+            }
+            // The client may continue unencrypted, or give up.
+            None => wire.output().put_u8(b'N'),
+        }
     }
 }
 
@@ -121,7 +146,7 @@ fn read_startup(version: u32, body: &[u8]) -> Result<Startup, SqlError> {
         match name {
             "user" => value.clone_into(&mut startup.user),
             "database" => value.clone_into(&mut startup.database),
-            // PostgreSQL applies them first, wherever they stand.
+            // PostgreSQL applies `options` first, wherever they are in the packet.
             "options" => startup.settings.insert(0, (name.to_owned(), value.to_owned())),
             "replication" => refuse_replication(value)?,
             _ if name.starts_with("_pq_.") => startup.unknown.push(name.to_owned()),
@@ -137,7 +162,7 @@ fn read_startup(version: u32, body: &[u8]) -> Result<Startup, SqlError> {
     Ok(startup)
 }
 
-/// Zero-terminated names and values in turn; an empty name ends them and the packet.
+/// Reads pairs of zero-terminated names and values. An empty name ends the list and the packet.
 fn pairs(body: &[u8]) -> Result<Vec<(&str, &str)>, SqlError> {
     let invalid = || violation("invalid startup packet layout: expected terminator as last byte");
     let mut strings = body.strip_suffix(b"\0").ok_or_else(invalid)?.split(|byte| *byte == 0);
@@ -158,19 +183,29 @@ fn refuse_replication(value: &str) -> Result<(), SqlError> {
     }
 }
 
-/// Checks who asks, makes the session and tells the client all it is told before its first query.
-fn enter(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr, startup: Startup) -> Result<Admitted, SqlError> {
-    authorize(peer, &startup)?;
+/// Creates the client's session, and sends all messages that precede the first query.
+fn enter(
+    door: &Arc<Door>,
+    wire: &mut Wire,
+    peer: SocketAddr,
+    startup: Startup,
+    role: &Role,
+) -> Result<Admitted, SqlError> {
     if door.counters.connections_open.get() >= door.connections_max as u64 {
         return Err(too_many());
     }
     debug!(%peer, user = startup.user, database = startup.database, "client comes in");
     let Startup { version, user, database, settings, unknown } = startup;
+    // What the client asks for wins over what its role begins with.
+    let settings = role.settings.iter().cloned().chain(settings).collect();
     let mut session = Session::new(Arc::clone(&door.context), user, database, settings)?;
+    if !role.is_superuser {
+        session.begin_limited();
+    }
     let granted = grant_version(version);
     let secret_bytes = if granted == VERSION_3_0 { SECRET_BYTES_3_0 } else { SECRET_BYTES_3_2 };
     let registered = door.registry.register(secret_bytes);
-    session.set_backend_pid(registered.pid);
+    session.identify(registered.pid, peer);
 
     let output = wire.output();
     if granted != version || !unknown.is_empty() {
@@ -184,27 +219,8 @@ fn enter(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr, startup: Startup) 
     Ok(Admitted { session, registered })
 }
 
-/// Trust on loopback, nobody else; one user, one database.
-fn authorize(peer: SocketAddr, startup: &Startup) -> Result<(), SqlError> {
-    let Startup { user, database, .. } = startup;
-    let host = peer.ip().to_canonical();
-    if !host.is_loopback() {
-        let message = format!(
-            "connection from {host} (user \"{user}\", database \"{database}\") is refused: without authentication \
-             only clients on the same machine are trusted"
-        );
-        return Err(SqlError::new("28000", message));
-    }
-    if user != USER {
-        return Err(SqlError::new("28000", format!("role \"{user}\" does not exist")));
-    }
-    if database != DATABASE {
-        return Err(SqlError::new("3D000", format!("database \"{database}\" does not exist")));
-    }
-    Ok(())
-}
-
-/// The version that is spoken with a client that asks for `asked` (3.x): 3.1 never existed, newer ones do not yet.
+/// The protocol version for a client that asks for `asked` (3.x). Version 3.1 never existed, and there are none after
+/// 3.2 yet.
 fn grant_version(asked: u32) -> u32 {
     if asked >= VERSION_3_2 { VERSION_3_2 } else { VERSION_3_0 }
 }
@@ -224,11 +240,6 @@ mod tests {
     fn refused(version: u32, body: &[u8]) -> (String, String) {
         let error = read_startup(version, body).unwrap_err();
         (error.sqlstate, error.message)
-    }
-
-    fn authorized(peer: &str, user: &str, database: &str) -> Result<(), String> {
-        let startup = Startup { user: user.to_owned(), database: database.to_owned(), ..Startup::default() };
-        authorize(peer.parse().unwrap(), &startup).map_err(|error| error.sqlstate)
     }
 
     #[test]
@@ -258,16 +269,6 @@ mod tests {
         assert_eq!(refused(VERSION_3_0, b"\0").0, "28000");
         assert_eq!(refused(VERSION_3_0, b"user\0a\0replication\0database\0\0").0, "0A000");
         assert_eq!(refused(VERSION_3_0, b"user\0\xff\0\0").0, "22021");
-    }
-
-    #[test]
-    fn only_loopback_the_user_and_the_database_meridian_come_in() {
-        assert_eq!(authorized("127.0.0.1:1", "meridian", "meridian"), Ok(()));
-        assert_eq!(authorized("[::1]:1", "meridian", "meridian"), Ok(()));
-        assert_eq!(authorized("[::ffff:127.0.0.1]:1", "meridian", "meridian"), Ok(()));
-        assert_eq!(authorized("10.0.0.1:1", "meridian", "meridian"), Err("28000".to_owned()));
-        assert_eq!(authorized("127.0.0.1:1", "root", "meridian"), Err("28000".to_owned()));
-        assert_eq!(authorized("127.0.0.1:1", "meridian", "postgres"), Err("3D000".to_owned()));
     }
 
     #[test]

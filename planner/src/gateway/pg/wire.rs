@@ -1,5 +1,5 @@
-//! A client's socket with its two buffers. Bytes come in and go out in large pieces; every wait may be dropped and
-//! taken up again, so that a wait for the client can stand beside one for a statement.
+//! A client's socket with its input and output buffers. Data is received and sent in large pieces. Every wait can be
+//! dropped and repeated without a loss, so that the client can be watched while a statement runs.
 
 use std::future;
 use std::io;
@@ -7,6 +7,7 @@ use std::mem;
 use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+use meridian_pgtypes::Encoding;
 use tokio::io::AsyncWriteExt;
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
@@ -15,51 +16,58 @@ use tokio::time::timeout;
 use super::budget::{Budget, Held, SHARE_BYTES, STALL_MAX};
 use super::failure::{Ended, violation};
 use super::frontend::{Frame, HEAD_BYTES, Head};
+use super::recode::recode;
+use super::tls::{HANDSHAKE, Identity, Tls};
 use crate::error::SqlError;
 use crate::gateway::counters::Counters;
 
-/// Longest read.
+/// Maximum size of a read.
 const READ_BYTES: usize = 64 << 10;
-/// The same while COPY data arrives. 70 MB/s of CSV are 280 reads of this size a second.
+/// Maximum size of a read for COPY data. 70 MB/s of CSV are 280 such reads per second.
 pub const COPY_READ_BYTES: usize = 256 << 10;
-/// First allocation of a connection; most never need more for their requests.
+/// Initial size of the input buffer. Most connections never need more for their requests.
 const IDLE_BYTES: usize = 8 << 10;
-/// Output that is sent before more is made: a slow client slows its statement down. A long answer begins with the less,
-/// so that its first rows come soon, and doubles it up to the more: with 64 KiB throughout, client and statement wake each
-/// other so often that 9 MB take a seventh longer.
+/// Size of the output at which it is sent before more is created. So a slow client slows its statement down. A long
+/// result begins with the minimum, so that its first rows arrive soon, and doubles it up to the maximum. With 64 KiB
+/// throughout, client and statement wake each other so often that 9 MB take a seventh longer.
 const OUTPUT_BYTES_MIN: usize = 64 << 10;
 const OUTPUT_BYTES_MAX: usize = 1 << 20;
-/// Requests that are read ahead while a statement runs. What comes after waits in the kernel.
+/// Maximum size of requests that are read while a statement runs. Further ones wait in the kernel.
 const READ_AHEAD_BYTES_MAX: usize = SHARE_BYTES;
 
 pub struct Wire {
     reader: OwnedReadHalf,
     writer: OwnedWriteHalf,
+    /// Set once the client has asked for TLS.
+    tls: Option<Tls>,
     input: BytesMut,
     output: BytesMut,
-    /// So much of it is sent.
+    /// Size of the output at which it is sent.
     output_enough: usize,
-    /// Bytes of a message that were not yet taken from `input` (or not yet read), and that nobody waits for as a whole:
-    /// CopyData, or a message that is passed over.
+    /// Encoding of the client. The first `encoded` bytes of the output are already converted to it.
+    encoding: Encoding,
+    encoded: usize,
+    /// Number of bytes of the current message that are still to be consumed piece by piece. This applies to CopyData
+    /// and to skipped messages.
     rest: usize,
     budget: Arc<Budget>,
-    /// What the message that arrives takes of the budget.
+    /// Memory that the incoming message has taken from the budget.
     held: Held,
-    /// The client closed its side, or the socket failed.
+    /// Whether the client has closed its side, or the socket has failed.
     closed: bool,
     counters: Arc<Counters>,
 }
 
-/// What [`Wire::take_copy`] came to.
+/// The result of [`Wire::take_copy`].
 #[derive(Debug, PartialEq, Eq)]
 pub enum CopyStep {
     /// The block is full.
     Full,
-    /// All that arrived is taken.
+    /// All received data is consumed.
     Empty,
-    /// CopyDone.
+    /// The client has sent CopyDone.
     Done,
-    /// CopyFail with the client's reason.
+    /// The client has sent CopyFail, with this reason.
     Failed(String),
 }
 
@@ -69,9 +77,12 @@ impl Wire {
         Self {
             reader,
             writer,
+            tls: None,
             input: BytesMut::with_capacity(IDLE_BYTES),
             output: BytesMut::with_capacity(IDLE_BYTES),
             output_enough: OUTPUT_BYTES_MIN,
+            encoding: Encoding::Utf8,
+            encoded: 0,
             rest: 0,
             budget,
             held: Held::default(),
@@ -80,21 +91,41 @@ impl Wire {
         }
     }
 
-    /// Where messages to the client are put; [`Self::flush`] sends them.
+    /// The output buffer, to which messages are appended. [`Self::flush`] sends them.
     pub fn output(&mut self) -> &mut BytesMut {
         &mut self.output
+    }
+
+    /// The character encoding of the client's texts.
+    pub fn encoding(&self) -> Encoding {
+        self.encoding
+    }
+
+    /// Changes the encoding for all later messages.
+    pub fn set_encoding(&mut self, encoding: Encoding) {
+        self.encode_output();
+        self.encoding = encoding;
+    }
+
+    fn encode_output(&mut self) {
+        recode(&mut self.output, self.encoded, self.encoding);
+        self.encoded = self.output.len();
+    }
+
+    pub fn socket(&self) -> &TcpStream {
+        self.reader.as_ref()
     }
 
     pub fn is_closed(&self) -> bool {
         self.closed
     }
 
-    /// The next message but CopyData, which outside COPY is the tail of a COPY that failed here first and is skipped.
-    /// What was answered is sent before it waits. `Closed` at the end of the stream.
+    /// The next message. CopyData is skipped, since outside of COPY it belongs to a COPY that failed earlier on our
+    /// side. The output is sent before waiting. Fails with `Closed` at the end of the stream.
     pub async fn next_frame(&mut self) -> Result<Frame, Ended> {
         loop {
             self.skip_rest();
-            // While there is a rest, the input is empty.
+            // If a part of a message is left to skip, the input is empty here.
             match Head::peek(&self.input).map_err(Ended::Fatal)? {
                 Some(head) if head.kind == b'd' => self.pass_over(head),
                 Some(head) if self.input.len() >= head.message_bytes() => return Ok(self.cut(head)),
@@ -112,7 +143,7 @@ impl Wire {
         }
     }
 
-    /// Reads more of a message that is not whole. Answers why it cannot be held, if so.
+    /// Reads more of an incomplete message. Returns an error for the client if there is no memory for it.
     async fn fill_message(&mut self, head: Head) -> Result<Option<SqlError>, Ended> {
         self.flush().await?;
         if let Err(refusal) = self.hold(head).await {
@@ -128,15 +159,16 @@ impl Wire {
         }
     }
 
-    /// Takes memory for the message once more than the connection's share of it has come: what is only announced holds
-    /// nothing. All of it at once: messages that held a part each would wait for one another for ever.
+    /// Takes memory for a message when more of it has arrived than the connection's share. An announced length alone
+    /// takes nothing. The memory is taken at once for the whole message: messages with a part each could wait for one
+    /// another forever.
     async fn hold(&mut self, head: Head) -> Result<(), SqlError> {
         self.budget.check(head.message_bytes())?;
         if self.input.len() < SHARE_BYTES {
             return Ok(());
         }
         self.budget.cover(&mut self.held, head.message_bytes() - SHARE_BYTES).await?;
-        // Else the buffer is copied, and twice as long, again and again as it grows.
+        // Reserved at once. Otherwise the buffer would be copied and doubled repeatedly while it grows.
         self.input.reserve(head.message_bytes() - self.input.len() + READ_BYTES);
         Ok(())
     }
@@ -148,12 +180,12 @@ impl Wire {
         Ok(())
     }
 
-    /// Whether the next message arrived and is a Sync.
+    /// Whether the next message has arrived and is a Sync.
     pub fn next_is_sync(&self) -> bool {
         self.rest == 0 && self.input.first() == Some(&b'S')
     }
 
-    /// `count` bytes of the start-up phase, whose packets have no kind byte.
+    /// Reads `count` bytes during the start-up, whose packets have no kind.
     pub async fn take_exact(&mut self, count: usize) -> Result<Bytes, Ended> {
         while self.input.len() < count {
             self.flush().await?;
@@ -162,7 +194,7 @@ impl Wire {
         Ok(self.input.split_to(count).freeze())
     }
 
-    /// Whether bytes arrived that nobody asked for yet.
+    /// Whether there is received data that was not consumed.
     pub fn has_input(&self) -> bool {
         !self.input.is_empty()
     }
@@ -173,7 +205,7 @@ impl Wire {
         Frame { kind: head.kind, body: message.freeze(), refusal: None, held: mem::take(&mut self.held) }
     }
 
-    /// A message that is not held: its bytes are passed over as they come.
+    /// Skips a message for which there is no memory. Its remaining bytes are discarded as they arrive.
     fn refuse(&mut self, head: Head, refusal: SqlError) -> Frame {
         self.pass_over(head);
         self.skip_rest();
@@ -192,8 +224,8 @@ impl Wire {
         self.rest -= skipped;
     }
 
-    /// Moves COPY data that arrived into `block`, until it holds `block_bytes_max`, and passes over the messages that
-    /// clients may send in between. `Err` on any other message.
+    /// Moves received COPY data to `block`, until that has `block_bytes_max` bytes. Skips other messages that clients
+    /// may send during a COPY. Fails for all others.
     pub fn take_copy(&mut self, block: &mut BytesMut, block_bytes_max: usize) -> Result<CopyStep, Ended> {
         loop {
             let room = block_bytes_max.saturating_sub(block.len());
@@ -216,13 +248,13 @@ impl Wire {
             match head.kind {
                 b'c' => return Ok(CopyStep::Done),
                 b'f' => return Ok(CopyStep::Failed(frame.copy_fail_reason().map_err(Ended::Fatal)?)),
-                // Flush and Sync: libpq sends its Sync before it learns that the statement was a COPY.
+                // Flush and Sync are ignored: libpq sends its Sync before it knows that the statement is a COPY.
                 _ => {}
             }
         }
     }
 
-    /// The next head, which within COPY must be one of a few kinds.
+    /// The head of the next message, which must be of a kind that is allowed during a COPY.
     fn copy_head(&self) -> Result<Option<Head>, Ended> {
         if let Some(&kind) = self.input.first()
             && !matches!(kind, b'd' | b'c' | b'f' | b'H' | b'S')
@@ -233,7 +265,7 @@ impl Wire {
         Head::peek(&self.input).map_err(Ended::Fatal)
     }
 
-    /// Reads what the socket has, at least one byte. `Closed` at the end of the stream.
+    /// Reads the available data, at least one byte. Fails with `Closed` at the end of the stream.
     pub async fn fill_or_close(&mut self, bytes_max: usize) -> Result<(), Ended> {
         if self.closed || self.fill(bytes_max).await? == 0 {
             self.closed = true;
@@ -243,6 +275,9 @@ impl Wire {
     }
 
     async fn fill(&mut self, bytes_max: usize) -> io::Result<usize> {
+        if self.tls.is_some() {
+            return self.fill_encrypted(bytes_max).await;
+        }
         loop {
             self.reader.readable().await?;
             self.input.reserve(bytes_max);
@@ -257,7 +292,58 @@ impl Wire {
         }
     }
 
-    /// Returns when the client goes away; meanwhile reads its next requests, up to a limit.
+    async fn fill_encrypted(&mut self, bytes_max: usize) -> io::Result<usize> {
+        loop {
+            let Some(tls) = &mut self.tls else { return Ok(0) };
+            self.input.reserve(bytes_max);
+            if let Some(count) = tls.take(&mut self.input, bytes_max)? {
+                self.counters.bytes_received.add(count as u64);
+                return Ok(count);
+            }
+            // Parts of the handshake.
+            self.send_encrypted().await?;
+            self.reader.readable().await?;
+            let Some(tls) = &mut self.tls else { return Ok(0) };
+            match tls.read(self.reader.as_ref()) {
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+        }
+    }
+
+    async fn send_encrypted(&mut self) -> io::Result<()> {
+        while let Some(tls) = self.tls.as_mut().filter(|tls| tls.wants_write()) {
+            self.writer.writable().await?;
+            match tls.write(self.writer.as_ref()) {
+                Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
+                Ok(_) => {}
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
+    }
+
+    /// Speaks TLS from the next byte on.
+    pub fn encrypt(&mut self, identity: &Identity) -> io::Result<()> {
+        self.tls = Some(Tls::new(identity)?);
+        Ok(())
+    }
+
+    /// The connection's TLS, if it is encrypted.
+    pub fn tls(&self) -> Option<&Tls> {
+        self.tls.as_ref()
+    }
+
+    /// Whether the client begins with TLS itself instead of a request for it.
+    pub async fn begins_encrypted(&mut self) -> Result<bool, Ended> {
+        self.reader.readable().await?;
+        let mut first = [0];
+        Ok(matches!(self.reader.peek(&mut first).await, Ok(1)) && first[0] == HANDSHAKE)
+    }
+
+    /// Returns when the client disconnects. Until then it reads the client's next requests, up to a limit.
     pub async fn watch(&mut self) {
         while !self.closed {
             if self.input.len() >= READ_AHEAD_BYTES_MAX {
@@ -269,7 +355,7 @@ impl Wire {
         }
     }
 
-    /// Sends the output if it is large. To be called after every piece that a long answer adds.
+    /// Sends the output if it is large. To be called after each part of a long result.
     pub async fn flush_if_large(&mut self) -> io::Result<()> {
         if self.output.len() < self.output_enough {
             return Ok(());
@@ -279,14 +365,19 @@ impl Wire {
         Ok(())
     }
 
-    /// Sends all output.
+    /// Sends the whole output.
     pub async fn flush(&mut self) -> io::Result<()> {
+        self.encode_output();
+        if self.tls.is_some() {
+            return self.flush_encrypted().await;
+        }
         while !self.output.is_empty() {
             self.writer.writable().await?;
             match self.writer.try_write(&self.output) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(count) => {
                     self.output.advance(count);
+                    self.encoded -= count;
                     self.counters.bytes_sent.add(count as u64);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
@@ -296,13 +387,28 @@ impl Wire {
         Ok(())
     }
 
-    /// Room left in the output before it should be sent.
+    async fn flush_encrypted(&mut self) -> io::Result<()> {
+        while let Some(tls) = self.tls.as_mut().filter(|_| !self.output.is_empty()) {
+            let count = tls.encrypt(&self.output)?;
+            self.output.advance(count);
+            self.encoded -= count;
+            self.counters.bytes_sent.add(count as u64);
+            self.send_encrypted().await?;
+        }
+        self.send_encrypted().await
+    }
+
+    /// Number of bytes that can be added before the output should be sent.
     pub fn output_room(&self) -> usize {
         self.output_enough.saturating_sub(self.output.len())
     }
 
-    /// Ends our side and reads on until the client ends its own.
+    /// Closes our side of the connection, and reads until the client closes its own.
     pub async fn finish(&mut self) -> io::Result<()> {
+        if let Some(tls) = &mut self.tls {
+            tls.close();
+            self.send_encrypted().await?;
+        }
         self.writer.shutdown().await?;
         while !self.closed {
             self.input.clear();
@@ -311,7 +417,8 @@ impl Wire {
         Ok(())
     }
 
-    /// A thousand idle clients may not hold the buffers of their largest requests.
+    /// Frees large buffers of an idle connection. A thousand idle clients must not keep the buffers of their largest
+    /// requests.
     fn release_memory(&mut self) {
         self.output_enough = OUTPUT_BYTES_MIN;
         for buffer in [&mut self.input, &mut self.output] {
@@ -329,7 +436,7 @@ mod tests {
 
     use super::*;
 
-    /// A wire and its client's end.
+    /// A wire, and the client's end of its connection.
     async fn pair() -> (Wire, TcpStream) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -410,7 +517,7 @@ mod tests {
             client
         });
         let refused = wire.next_frame().await.unwrap();
-        assert_eq!((refused.kind, refused.request().unwrap_err().sqlstate.as_str()), (b'Q', "53200"));
+        assert_eq!((refused.kind, refused.request(Encoding::Utf8).unwrap_err().sqlstate.as_str()), (b'Q', "53200"));
         assert_eq!(wire.next_frame().await.unwrap().kind, b'S');
         assert!(wire.input.capacity() < 1 << 20, "{}", wire.input.capacity());
         drop(sender.await.unwrap());

@@ -1,5 +1,5 @@
-//! COALESCE, which DataFusion refuses while it plans where a literal without a type stands beside what texts do not become
-//! by themselves. Such literals get the types of the others later.
+//! COALESCE for literals without a type. DataFusion refuses to plan them beside types to which texts are not converted
+//! implicitly. Here they are accepted; a later rule gives them the type of the other arguments.
 
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::Result;
@@ -9,7 +9,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
 
-/// DataFusion's function, which takes more.
+/// DataFusion's COALESCE, which accepts literals without a type beside arguments of any type.
 pub(crate) fn coalesce() -> ScalarUDF {
     ScalarUDF::from(Coalesce { inner: CoalesceFunc::new() })
 }

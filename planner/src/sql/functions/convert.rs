@@ -1,4 +1,4 @@
-//! Casts from and to text by PostgreSQL's rules. Casts of constants are worked out while planning.
+//! Casts from and to text by PostgreSQL's rules. Casts of constants are evaluated while planning.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -20,7 +20,7 @@ use crate::sql::errors::external;
 enum Direction {
     FromText,
     ToText,
-    /// An array's elements, each as text.
+    /// Converts each element of an array to a text.
     ToTexts,
 }
 
@@ -57,17 +57,17 @@ pub(crate) fn from_text(argument: Expr, sql_type: SqlType, format: &Arc<Format>)
     function(Direction::FromText, sql_type, format, argument)
 }
 
-/// `value::text`, where the value is of `sql_type`.
+/// `value::text` for a value of `sql_type`.
 pub(crate) fn to_text(argument: Expr, sql_type: SqlType, format: &Arc<Format>) -> Expr {
     function(Direction::ToText, sql_type, format, argument)
 }
 
-/// The elements of an array of `element`, each as text.
+/// Converts each element of an array of `element` to a text.
 pub(crate) fn to_texts(argument: Expr, element: SqlType, format: &Arc<Format>) -> Expr {
     function(Direction::ToTexts, element, format, argument)
 }
 
-/// Whether a function reads texts as times: what `now` and `today` mean is another time in each statement.
+/// Whether a function reads texts as times. Texts such as `now` and `today` mean another time in each statement.
 pub(crate) fn reads_times(function: &ScalarUDF) -> bool {
     fn is_time(sql_type: &SqlType) -> bool {
         match sql_type {
@@ -80,10 +80,24 @@ pub(crate) fn reads_times(function: &ScalarUDF) -> bool {
     convert.is_some_and(|convert| convert.direction == Direction::FromText && is_time(&convert.sql_type))
 }
 
-/// The value of a text constant.
+/// Reads the text of a constant as a value of `sql_type`.
 pub(crate) fn constant(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue> {
     let array = meridian_pgtypes::from_text(sql_type, text.as_bytes(), format).map_err(external)?;
     ScalarValue::try_from_array(&array, 0)
+}
+
+/// Casts a value. Numerics are cast by their digits, which Arrow does not support; all other types by Arrow.
+pub(crate) fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format) -> Result<ScalarValue> {
+    let given = SqlType::of_arrow(&value.data_type());
+    let Some(given) =
+        given.filter(|given| matches!((given, wanted), (SqlType::Numeric(_), _) | (_, SqlType::Numeric(_))))
+    else {
+        return value.cast_to(&wanted.arrow());
+    };
+    match meridian_pgtypes::to_text(&given, &value.to_array()?, 0, format) {
+        Some(text) => constant(&text, wanted, format),
+        None => ScalarValue::try_from(&wanted.arrow()),
+    }
 }
 
 impl ScalarUDFImpl for Convert {

@@ -1,4 +1,4 @@
-//! A place in a plan that is kept: each statement that uses the plan has its own value there.
+//! A hole in a cached plan. Each statement that uses the plan fills in its own value.
 
 use std::sync::Arc;
 
@@ -8,15 +8,15 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
-/// The hole of that number. Nothing is known of its value but `field`, so that no rule plans by it; it is filled before
-/// the plan runs.
+/// The hole with that number. Planning rules see only its `field`, not a value. The value is filled in before the plan
+/// runs.
 pub(crate) fn hole(number: usize, field: FieldRef) -> Arc<ScalarUDF> {
-    // Stable: one value per statement, not worked out while planning.
+    // Stable: the value is constant within a statement, but the planner does not evaluate it.
     let signature = Signature::nullary(Volatility::Stable);
     Arc::new(ScalarUDF::from(Hole { number, name: format!("hole{number}"), field, signature }))
 }
 
-/// The number of a hole; `None`: another function.
+/// The number of a hole; `None` for any other function.
 pub(crate) fn number_of(function: &ScalarUDF) -> Option<usize> {
     function.inner().downcast_ref::<Hole>().map(|hole| hole.number)
 }

@@ -1,32 +1,52 @@
-//! jsonb's `->`, `->>`, `#>` and `#>>`. A jsonb is held in its normal form, which was checked when it was read: the
-//! values inside are found as pieces of the text, and keep their digits.
+//! `to_jsonb`: converts any value to a jsonb. Numbers, booleans and arrays become their JSON counterparts. Times are
+//! written as in XML Schema. All other values become strings of their usual text.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, StringBuilder};
-use arrow::datatypes::{DataType, FieldRef, Int64Type};
+use arrow::array::{Array, ArrayRef, AsArray};
+use arrow::buffer::OffsetBuffer;
+use arrow::datatypes::{DataType, FieldRef};
+use bytes::BytesMut;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
-use meridian_hyperfunctions::made::column_of;
+use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
 use meridian_proto::SqlType;
 
-/// The value of `json` at `place`, a text (key), bigint (index) or text[] (path); as text, or as jsonb.
-pub(crate) fn json_get(json: Expr, place: Expr, as_text: bool) -> Expr {
-    let signature = Signature::any(2, Volatility::Immutable);
-    ScalarUDF::from(JsonGet { as_text, signature }).call(vec![json, place])
+use crate::sql::errors::external;
+
+/// `to_jsonb(value)` for a value of `sql_type`.
+pub(crate) fn to_json(value: Expr, sql_type: SqlType, format: &Arc<Format>) -> Expr {
+    let signature = Signature::any(1, Volatility::Immutable);
+    ScalarUDF::from(ToJson { sql_type, format: Arc::clone(format), signature }).call(vec![value])
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct JsonGet {
-    as_text: bool,
+#[derive(Debug)]
+struct ToJson {
+    sql_type: SqlType,
+    format: Arc<Format>,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for JsonGet {
+impl PartialEq for ToJson {
+    fn eq(&self, other: &Self) -> bool {
+        self.sql_type == other.sql_type && self.format == other.format
+    }
+}
+
+impl Eq for ToJson {}
+
+impl Hash for ToJson {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.sql_type.hash(state);
+    }
+}
+
+impl ScalarUDFImpl for ToJson {
     fn name(&self) -> &'static str {
-        if self.as_text { "json_get_text" } else { "json_get" }
+        "to_json"
     }
 
     fn signature(&self) -> &Signature {
@@ -38,15 +58,27 @@ impl ScalarUDFImpl for JsonGet {
     }
 
     fn return_field_from_args(&self, _args: ReturnFieldArgs) -> Result<FieldRef> {
-        let sql_type = if self.as_text { SqlType::Text } else { SqlType::Jsonb };
-        Ok(Arc::new(sql_type.field(self.name(), true)))
+        Ok(Arc::new(SqlType::Jsonb.field(self.name(), true)))
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [json, place] = args.args.as_slice() else { return internal_err!("{} takes two arguments", self.name()) };
-        let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
-        let rows = if whole { 1 } else { args.number_rows };
-        let result = self.get(&column_of(json, rows)?, &column_of(place, rows)?)?;
+        let [argument] = args.args.as_slice() else { return internal_err!("to_json takes one value") };
+        let whole = matches!(argument, ColumnarValue::Scalar(_));
+        let array = argument.to_array(if whole { 1 } else { args.number_rows })?;
+        let values = Values::new(&self.sql_type, &array, &self.format);
+        let mut builder = ColumnBuilder::new(&SqlType::Jsonb, array.len());
+        let mut text = String::new();
+        for row in 0..array.len() {
+            if array.is_null(row) {
+                builder.push_null();
+                continue;
+            }
+            text.clear();
+            values.write(row, &mut text);
+            // `push_text` normalizes the JSON, since a float may have an exponent.
+            builder.push_text(text.as_bytes(), &self.format).map_err(external)?;
+        }
+        let result = builder.finish();
         if whole {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
         }
@@ -54,135 +86,107 @@ impl ScalarUDFImpl for JsonGet {
     }
 }
 
-impl JsonGet {
-    fn get(&self, json: &ArrayRef, places: &ArrayRef) -> Result<ArrayRef> {
-        let Some(texts) = json.as_string_opt::<i32>() else { return internal_err!("{} wants a jsonb", self.name()) };
-        let mut found = StringBuilder::new();
-        for row in 0..texts.len() {
-            if texts.is_null(row) || places.is_null(row) {
-                found.append_null();
-                continue;
-            }
-            let text = texts.value(row);
-            let value = match places.data_type() {
-                DataType::Utf8 => member(text, places.as_string::<i32>().value(row)),
-                DataType::Int64 => element(text, places.as_primitive::<Int64Type>().value(row)),
-                DataType::List(_) => at_path(text, &places.as_list::<i32>().value(row)),
-                other => return internal_err!("{} with a place of {other}", self.name()),
-            };
-            match value {
-                Some(value) if self.as_text => found.append_option(text_of(value)),
-                value => found.append_option(value),
-            }
+/// An array whose values are written as JSON.
+enum Values {
+    /// Finite numbers, and jsonb.
+    Plain(Encoder),
+    Booleans(Encoder),
+    Strings(Encoder),
+    Times(Encoder),
+    Lists(OffsetBuffer<i32>, Box<Values>),
+}
+
+impl Values {
+    fn new(sql_type: &SqlType, array: &ArrayRef, format: &Format) -> Self {
+        use SqlType::{Array, Bool, Float4, Float8, Int2, Int4, Int8, Jsonb, Numeric, Timestamp, Timestamptz};
+        if let (Array(element), Some(lists)) = (sql_type, array.as_list_opt::<i32>()) {
+            return Self::Lists(lists.offsets().clone(), Box::new(Self::new(element, lists.values(), format)));
         }
-        Ok(Arc::new(found.finish()))
+        let encoder = Encoder::new(sql_type, array, format);
+        match sql_type {
+            Int2 | Int4 | Int8 | Float4 | Float8 | Numeric(_) | Jsonb => Self::Plain(encoder),
+            Bool => Self::Booleans(encoder),
+            Timestamp | Timestamptz => Self::Times(encoder),
+            _ => Self::Strings(encoder),
+        }
+    }
+
+    fn write(&self, row: usize, out: &mut String) {
+        let (Self::Plain(encoder) | Self::Booleans(encoder) | Self::Strings(encoder) | Self::Times(encoder)) = self
+        else {
+            return self.write_list(row, out);
+        };
+        if encoder.is_null(row) {
+            return out.push_str("null");
+        }
+        let mut bytes = BytesMut::new();
+        encoder.text(row, &mut bytes);
+        let text = String::from_utf8_lossy(&bytes);
+        match self {
+            Self::Booleans(_) => out.push_str(if text == "t" { "true" } else { "false" }),
+            Self::Plain(_) if !matches!(&*text, "NaN" | "Infinity" | "-Infinity") => out.push_str(&text),
+            Self::Times(_) => out.push_str(&quoted(&xml_time(&text))),
+            _ => out.push_str(&quoted(&text)),
+        }
+    }
+
+    fn write_list(&self, row: usize, out: &mut String) {
+        let Self::Lists(offsets, elements) = self else { return };
+        out.push('[');
+        for (place, element) in (offsets[row]..offsets[row + 1]).enumerate() {
+            out.push_str(if place > 0 { ", " } else { "" });
+            elements.write(element as usize, out);
+        }
+        out.push(']');
     }
 }
 
-/// A string without its quotes; JSON's null is NULL.
-fn text_of(value: &str) -> Option<String> {
-    match value.as_bytes().first()? {
-        b'"' => serde_json::from_str(value).ok(),
-        _ if value == "null" => None,
-        _ => Some(value.to_owned()),
-    }
+fn quoted(text: &str) -> String {
+    serde_json::Value::from(text).to_string()
 }
 
-fn at_path<'a>(text: &'a str, path: &ArrayRef) -> Option<&'a str> {
-    let steps = path.as_string_opt::<i32>()?;
-    steps.iter().try_fold(text, |text, step| {
-        let step = step?;
-        if text.starts_with('[') { element(text, step.trim().parse().ok()?) } else { member(text, step) }
-    })
-}
-
-/// The value of an object's key.
-fn member<'a>(text: &'a str, key: &str) -> Option<&'a str> {
-    let inside = text.strip_prefix('{')?.strip_suffix('}')?;
-    pieces(inside, b',').find_map(|member| {
-        let (name, value) = member.split_at(string_end(member)?);
-        let is_it = serde_json::from_str::<String>(name).is_ok_and(|name| name == key);
-        is_it.then(|| value.trim_start_matches([':', ' ']))
-    })
-}
-
-/// An array's element, from 0; from the end when negative.
-fn element(text: &str, index: i64) -> Option<&str> {
-    let inside = text.strip_prefix('[')?.strip_suffix(']')?;
-    let index = if index < 0 {
-        let count = i64::try_from(pieces(inside, b',').count()).ok()?;
-        count + index
-    } else {
-        index
+/// Writes a time as in XML Schema: `2024-01-02 03:04:05+01` becomes `2024-01-02T03:04:05+01:00`.
+fn xml_time(text: &str) -> String {
+    let (time, era) = match text.strip_suffix(" BC") {
+        Some(time) => (time, " BC"),
+        None => (text, ""),
     };
-    pieces(inside, b',').nth(usize::try_from(index).ok()?)
-}
-
-/// Cuts at a mark that stands neither in a string nor in a value inside.
-fn pieces(text: &str, mark: u8) -> impl Iterator<Item = &str> {
-    let mut rest = Some(text).filter(|text| !text.is_empty());
-    std::iter::from_fn(move || {
-        let text = rest?;
-        let (mut depth, mut place) = (0_usize, 0);
-        while place < text.len() {
-            match text.as_bytes()[place] {
-                b'"' => {
-                    place += string_end(&text[place..])?;
-                    continue;
-                }
-                b'{' | b'[' => depth += 1,
-                b'}' | b']' => depth = depth.saturating_sub(1),
-                byte if byte == mark && depth == 0 => {
-                    rest = Some(&text[place + 1..]);
-                    return Some(text[..place].trim());
-                }
-                _ => {}
-            }
-            place += 1;
-        }
-        rest = None;
-        Some(text.trim())
-    })
-}
-
-/// Behind the string that a text begins with.
-fn string_end(text: &str) -> Option<usize> {
-    let bytes = text.as_bytes();
-    let mut place = 1;
-    while place < bytes.len() {
-        match bytes[place] {
-            b'\\' => place += 2,
-            b'"' => return Some(place + 1),
-            _ => place += 1,
-        }
-    }
-    None
+    let Some((date, clock)) = time.split_once(' ') else { return text.to_owned() };
+    let has_hours_only = clock.rfind(['+', '-']).is_some_and(|sign| clock.len() - sign == 3);
+    format!("{date}T{clock}{}{era}", if has_hours_only { ":00" } else { "" })
 }
 
 #[cfg(test)]
 mod tests {
+    use arrow::array::{Float64Array, ListArray, StringArray};
+    use arrow::datatypes::Int32Type;
+
     use super::*;
 
-    const TEXT: &str = r#"{"a": [1, {"b": "x, \"}"}, null, 1.50], "é": {"": true}}"#;
-
-    #[test]
-    fn members_and_elements_are_found_as_they_stand() {
-        let a = member(TEXT, "a").unwrap();
-        assert_eq!(a, r#"[1, {"b": "x, \"}"}, null, 1.50]"#);
-        assert_eq!(element(a, 0), Some("1"));
-        assert_eq!(element(a, -1), Some("1.50"));
-        assert_eq!(element(a, 4), None);
-        assert_eq!(element(a, -5), None);
-        assert_eq!(member(TEXT, "é"), Some(r#"{"": true}"#));
-        assert_eq!(member(TEXT, "b"), None);
-        assert_eq!((member(a, "a"), element(TEXT, 0), element("[]", 0)), (None, None, None));
+    fn written(sql_type: &SqlType, array: ArrayRef) -> Vec<String> {
+        let values = Values::new(sql_type, &array, &Format::default());
+        let one = |row| {
+            let mut text = String::new();
+            values.write(row, &mut text);
+            text
+        };
+        (0..array.len()).map(one).collect()
     }
 
     #[test]
-    fn texts_are_strings_without_quotes() {
-        let b = member(element(member(TEXT, "a").unwrap(), 1).unwrap(), "b").unwrap();
-        assert_eq!(text_of(b).as_deref(), Some("x, \"}"));
-        assert_eq!(text_of("null"), None);
-        assert_eq!(text_of("1.50").as_deref(), Some("1.50"));
+    fn values_are_written_as_json() {
+        let floats = Float64Array::from(vec![Some(1.5), Some(f64::NAN), None]);
+        assert_eq!(written(&SqlType::Float8, Arc::new(floats)), ["1.5", "\"NaN\"", "null"]);
+        let lists = ListArray::from_iter_primitive::<Int32Type, _, _>([Some([Some(1), None])]);
+        assert_eq!(written(&SqlType::Array(Box::new(SqlType::Int4)), Arc::new(lists)), ["[1, null]"]);
+        assert_eq!(written(&SqlType::Text, Arc::new(StringArray::from(vec!["a\"b"]))), ["\"a\\\"b\""]);
+    }
+
+    #[test]
+    fn times_are_those_of_xml() {
+        assert_eq!(xml_time("2024-01-02 03:04:05.6+01"), "2024-01-02T03:04:05.6+01:00");
+        assert_eq!(xml_time("2024-01-02 03:04:05-05:30"), "2024-01-02T03:04:05-05:30");
+        assert_eq!(xml_time("0044-03-15 00:00:00 BC"), "0044-03-15T00:00:00 BC");
+        assert_eq!(xml_time("infinity"), "infinity");
     }
 }

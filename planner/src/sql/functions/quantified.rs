@@ -1,5 +1,5 @@
-//! `value op ANY (array)` and `value op ALL (array)`. Where the array is a constant, `= ANY` and `<> ALL` become IN and
-//! NOT IN, which shards know and chunks are pruned by.
+//! `value op ANY (array)` and `value op ALL (array)`. If the array is constant, `= ANY` and `<> ALL` become IN and NOT
+//! IN. Those can run on shards, and chunks are pruned by them.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -50,7 +50,7 @@ impl Comparison {
     }
 }
 
-/// `value comparison ANY (array)`, or ALL. The array's elements have the value's type.
+/// `value comparison ANY (array)`, or ALL. The array's elements must have the value's type.
 pub(crate) fn quantified(value: Expr, comparison: Comparison, all: bool, array: Expr) -> Expr {
     let signature = Signature::any(2, Volatility::Immutable);
     ScalarUDF::from(Quantified { comparison, all, signature }).call(vec![value, array])

@@ -1,4 +1,4 @@
-//! `generate_series(start, stop [, step])` as a table of one column, made batch by batch.
+//! `generate_series(start, stop [, step])` as a table of one column, generated batch by batch.
 //!
 //! | start, stop | step | column |
 //! |---|---|---|
@@ -42,7 +42,7 @@ const NAME: &str = "generate_series";
 const NS_PER_US: i64 = 1000;
 const DAYS_PER_MONTH: i64 = 30;
 
-/// Plans a call. `evaluate` gives the value of a constant expression.
+/// Plans a call. `evaluate` returns the value of a constant expression.
 pub(crate) fn generate_series(
     args: Vec<Expr>,
     format: &Format,
@@ -59,7 +59,7 @@ pub(crate) fn generate_series(
         let wanted = if index == 2 { &step } else { &column };
         let value = match arg {
             Expr::Literal(ScalarValue::Utf8(Some(text)), _) => constant(&text, wanted, format)?,
-            // Numerics keep the digits that they have.
+            // Numerics keep their precision and scale.
             arg if known.as_ref() == Some(wanted) || matches!(wanted, SqlType::Numeric(_)) => evaluate(arg)?,
             arg => evaluate(Expr::Cast(Cast::new(Box::new(arg), wanted.arrow())))?,
         };
@@ -70,7 +70,13 @@ pub(crate) fn generate_series(
     Ok(Arc::new(SeriesTable { schema, series }))
 }
 
-/// Types of the column and of the step.
+/// The types of the bounds and of the step; `None` if there is no such function.
+pub(crate) fn argument_types(args: &[Expr]) -> Option<(SqlType, SqlType)> {
+    let schema = DFSchema::empty();
+    column_type(&args.iter().map(|arg| known_type(arg, &schema)).collect::<Vec<_>>())
+}
+
+/// The types of the column and of the step; `None` if there is no such function.
 fn column_type(args: &[Option<SqlType>]) -> Option<(SqlType, SqlType)> {
     use SqlType::{Date, Int2, Int4, Int8, Interval, Numeric, Timestamp, Timestamptz};
     if !(2..=3).contains(&args.len()) {
@@ -97,7 +103,7 @@ fn column_type(args: &[Option<SqlType>]) -> Option<(SqlType, SqlType)> {
     numeric.then_some((Numeric(None), Numeric(None)))
 }
 
-/// The column's type with its digits, and its values.
+/// The column's final type, for numerics with precision and scale, and its values.
 fn series(column: SqlType, values: &[ScalarValue], format: &Format) -> Result<(SqlType, Series)> {
     let empty = |column: SqlType| Ok((column, Series { next: None, stop: 0, step: Step::Number(1) }));
     if values.iter().any(ScalarValue::is_null) {
@@ -142,10 +148,10 @@ fn number_of(value: &ScalarValue, scale: i8) -> Result<i128> {
     scaled.ok_or_else(|| external(SqlError::new("22003", "numeric field overflow")))
 }
 
-/// The values to come. Times are microseconds, numerics whole numbers of their last digit.
+/// The remaining values. Times are in microseconds. Numerics are stored as unscaled whole numbers.
 #[derive(Clone, Debug)]
 struct Series {
-    /// `None`: it ended.
+    /// The next value; `None` at the end.
     next: Option<i128>,
     stop: i128,
     step: Step,
@@ -154,7 +160,7 @@ struct Series {
 #[derive(Clone, Debug)]
 enum Step {
     Number(i128),
-    /// Months and days are those of the zone's clocks.
+    /// A step in time. Months and days are added in local time of `zone`.
     Interval {
         interval: IntervalMonthDayNano,
         zone: Option<TimeZone>,
@@ -172,7 +178,7 @@ impl Step {
         }
     }
 
-    /// `None`: out of range.
+    /// The value after `value`; `None` if it is out of range.
     fn after(&self, value: i128) -> Option<i128> {
         match self {
             Self::Number(step) => value.checked_add(*step),
@@ -223,7 +229,7 @@ impl TableProvider for SeriesTable {
     async fn scan(
         &self,
         _state: &dyn Session,
-        projection: Option<&Vec<usize>>,
+        projection: Option<&[usize]>,
         _filters: &[Expr],
         _limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
@@ -235,7 +241,7 @@ impl TableProvider for SeriesTable {
     }
 }
 
-/// Makes the series. Its schema is the column, or nothing when only rows are counted.
+/// Generates the series. Its schema is the column, or empty if only rows are counted.
 #[derive(Debug)]
 struct SeriesExec {
     column: DataType,
@@ -316,7 +322,7 @@ fn batch(values: &[i128], column: &DataType, schema: &SchemaRef) -> Result<Recor
 }
 
 fn array(values: &[i128], column: &DataType) -> Result<ArrayRef> {
-    // All of them lie between the ends, which are of the column's type.
+    // All values lie between the bounds, which have the column's type, so no conversion truncates them.
     let long = |value: &i128| *value as i64;
     Ok(match column {
         DataType::Int32 => Arc::new(values.iter().map(|value| *value as i32).collect::<Int32Array>()),
@@ -354,7 +360,7 @@ mod tests {
     fn days_are_those_of_the_clocks() {
         let zone = TimeZone::parse("Europe/Berlin");
         let interval = IntervalMonthDayNano::new(0, 1, 0);
-        // Noon of the 30th of March 2024 in Berlin, and two days on: the clocks go forward between.
+        // Noon of March 30, 2024 in Berlin, and two days later. Daylight saving time begins between them.
         let noon = i128::from(1_711_796_400 * US_PER_SECOND);
         let hours = i128::from(3600 * US_PER_SECOND);
         let step = Step::Interval { interval, zone };

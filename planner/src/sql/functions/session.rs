@@ -1,5 +1,5 @@
-//! Functions about the session and its time: `current_setting`, `version`, `now` and the like. Each statement has its
-//! own, which know its environment; what cannot change while it runs is worked out while planning.
+//! Functions about the session and the time, such as `current_setting`, `version` and `now`. Each statement has its own
+//! instances, which know its environment. Values that are constant within a statement are computed while planning.
 
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
@@ -19,6 +19,7 @@ use meridian_proto::time::US_PER_DAY;
 
 use crate::error::SqlError;
 use crate::settings::SERVER_VERSION;
+use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
 
@@ -27,7 +28,7 @@ enum Kind {
     Version,
     Database,
     User,
-    Schema,
+    SessionUser,
     Setting,
     SetConfig,
     BackendPid,
@@ -42,7 +43,7 @@ enum Kind {
     Sleep,
 }
 
-/// The function of that name for a statement, if it is one of these.
+/// The session function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
     let kind = Kind::find(name)?;
     let function = SessionFunction {
@@ -57,12 +58,12 @@ pub(crate) fn find(name: &str, environment: &Arc<Environment>) -> Option<Arc<Sca
     }))
 }
 
-/// Whether a name is that of one of these.
+/// Whether a session function has this name.
 pub(crate) fn is_known(name: &str) -> bool {
     Kind::find(name).is_some()
 }
 
-/// One of these that tells the time at which its statement or transaction began.
+/// A session function that returns the start time of the statement or transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Clock(Kind);
 
@@ -75,7 +76,7 @@ impl Clock {
         self.0.return_type()
     }
 
-    /// What it answers in a statement.
+    /// The clock's value in a statement.
     pub(crate) fn value(self, environment: &Environment) -> ScalarValue {
         self.0.time(environment)
     }
@@ -86,8 +87,8 @@ impl Kind {
         Some(match name {
             "version" => Self::Version,
             "current_database" | "current_catalog" => Self::Database,
-            "current_user" | "session_user" | "user" | "current_role" => Self::User,
-            "current_schema" => Self::Schema,
+            "current_user" | "user" | "current_role" => Self::User,
+            "session_user" => Self::SessionUser,
             "current_setting" => Self::Setting,
             "set_config" => Self::SetConfig,
             "pg_backend_pid" => Self::BackendPid,
@@ -111,7 +112,7 @@ impl Kind {
         )
     }
 
-    /// What a clock shows; NULL of any other function.
+    /// The value of a clock; NULL for other functions.
     fn time(self, environment: &Environment) -> ScalarValue {
         let time = |us: i64| ScalarValue::TimestampMicrosecond(Some(us), Some(Arc::from("UTC")));
         let local_us = || environment.format.time_zone.to_local_us(environment.transaction_us);
@@ -152,14 +153,15 @@ impl Kind {
     fn volatility(self) -> Volatility {
         match self {
             Self::SetConfig | Self::ClockTime | Self::Sleep => Volatility::Volatile,
-            // For the one statement that has it.
+            // Constant within its one statement, since each statement has its own instance.
             _ => Volatility::Immutable,
         }
     }
 
     fn signature(self) -> Signature {
         match self {
-            // An asynchronous function is not asked for coercions of its own.
+            // DataFusion does not call `coerce_types` of asynchronous functions, so the signature must describe the
+            // coercion.
             Self::Sleep => {
                 let sources = vec![TypeSignatureClass::Numeric, TypeSignatureClass::Native(logical_string())];
                 let float = TypeSignatureClass::Native(logical_float64());
@@ -227,14 +229,18 @@ impl ScalarUDFImpl for SessionFunction {
             Kind::Version => text(version()),
             Kind::Database => text(environment.database.clone()),
             Kind::User => text(environment.user.clone()),
-            Kind::Schema => text("public".to_owned()),
+            Kind::SessionUser => text(environment.session_user.clone()),
             Kind::Setting => return self.current_setting(&args),
             Kind::SetConfig => return self.set_config(&args),
             Kind::BackendPid => ScalarValue::Int32(Some(environment.pid)),
             Kind::TypeOf => {
                 let field: Option<&Arc<Field>> = args.arg_fields.first();
+                let of_catalogs = field.and_then(|field| CatalogType::of_field(field));
+                if let Some(catalog_type) = of_catalogs {
+                    return Ok(ColumnarValue::Scalar(text(catalog_type.name().to_owned())));
+                }
                 let name = field.and_then(|field| SqlType::of_field(field)).map(|sql_type| match sql_type {
-                    // The name of the type without its limits.
+                    // The type's name is shown without length or precision.
                     SqlType::Numeric(_) => "numeric".to_owned(),
                     SqlType::Varchar(_) => "character varying".to_owned(),
                     SqlType::Char(_) => "character".to_owned(),
@@ -251,7 +257,7 @@ impl ScalarUDFImpl for SessionFunction {
     }
 }
 
-/// Microseconds since 1970 by the machine's clock.
+/// The machine's clock, in microseconds since 1970.
 pub(crate) fn clock_us() -> i64 {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     i64::try_from(since.as_micros()).unwrap_or(i64::MAX - 1)
@@ -320,13 +326,13 @@ fn answer(args: &ScalarFunctionArgs, values: Vec<Option<String>>) -> Result<Colu
 
 #[async_trait]
 impl AsyncScalarUDFImpl for SessionFunction {
-    /// Sleeps once per row. Cancelled by dropping it.
+    /// Sleeps once per row. Dropping the future cancels it.
     async fn invoke_async_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let Some(seconds) = args.args.first() else { return internal_err!("pg_sleep without its argument") };
         let seconds = seconds.to_array(args.number_rows)?;
         let seconds = seconds.as_primitive::<Float64Type>();
         for seconds in seconds.iter().flatten() {
-            // A day at a time is more than enough; what is not a number does not sleep.
+            // Each row sleeps for a day at most. NaN does not sleep.
             let duration = Duration::try_from_secs_f64(seconds.clamp(0.0, 86_400.0)).unwrap_or_default();
             tokio::time::sleep(duration).await;
         }

@@ -1,6 +1,6 @@
-//! The value of a scalar subquery that may have several rows. `up_to_two` gathers the subquery's first two rows, inside
-//! of it; `only_one` is put where its value is wanted, and fails there on a second row: a subquery whose value nobody
-//! asks for may have as many rows as it likes.
+//! Value of a scalar subquery that may return several rows. `up_to_two` is an aggregate within the subquery and
+//! collects its first two values. `only_one` replaces the subquery in its expression, and fails if there are two. So a
+//! subquery fails only where its value is used, as in PostgreSQL.
 
 use std::sync::{Arc, LazyLock};
 
@@ -19,14 +19,14 @@ use crate::sql::errors::external;
 
 const ROWS_KEPT: usize = 2;
 
-/// A list of the first two values, NULL when there is none.
+/// Aggregates the first two values to a list. The result is NULL without rows.
 pub(crate) fn up_to_two(value: Expr) -> Expr {
     static FUNCTION: LazyLock<AggregateUDF> =
         LazyLock::new(|| AggregateUDF::from(UpToTwo { signature: Signature::any(1, Volatility::Immutable) }));
     FUNCTION.call(vec![value])
 }
 
-/// The one value of such a list, NULL when there is none; 21000 when there are two.
+/// The single value of such a list; NULL for a NULL list. Fails with 21000 if there are two values.
 pub(crate) fn only_one(values: Expr) -> Expr {
     static FUNCTION: LazyLock<ScalarUDF> =
         LazyLock::new(|| ScalarUDF::from(OnlyOne { signature: Signature::any(1, Volatility::Immutable) }));
@@ -54,7 +54,7 @@ impl AggregateUDFImpl for UpToTwo {
         }
     }
 
-    /// The list's metadata tells the SQL type of its elements.
+    /// The list's metadata names the SQL type of its elements.
     fn return_field(&self, arguments: &[FieldRef]) -> Result<FieldRef> {
         let [value] = arguments else { return internal_err!("up_to_two takes one value") };
         let field = Field::new(self.name(), DataType::new_list(value.data_type().clone(), true), true);

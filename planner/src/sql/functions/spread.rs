@@ -1,4 +1,4 @@
-//! A constant that stands in every row.
+//! A constant that is repeated in every row.
 
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::{Result, ScalarValue, internal_err};
@@ -8,11 +8,11 @@ use datafusion::logical_expr::{
 };
 use meridian_hyperfunctions::made::check_spread;
 
-/// From this size on it matters how many rows a constant stands in.
+/// Size from which a constant is checked against the number of its rows.
 const LONG_BYTES: usize = 64 << 10;
 
-/// A column of a query. A long constant is refused where it would stand in more rows than there is memory for: DataFusion
-/// copies it for every row of a batch.
+/// Marks a long constant in a query's column. DataFusion copies it for every row of a batch. So it is refused if the
+/// copies would need more memory than there is.
 pub(crate) fn spread(column: Expr) -> Expr {
     match column {
         Expr::Literal(value, metadata) if value.size() >= LONG_BYTES => {
@@ -28,7 +28,7 @@ pub(crate) fn spread(column: Expr) -> Expr {
     }
 }
 
-/// Whether the call is one that [`spread`] made.
+/// Whether a function call was added by [`spread`].
 pub(crate) fn is_spread(function: &ScalarFunction) -> bool {
     function.func.inner().downcast_ref::<Spread>().is_some()
 }

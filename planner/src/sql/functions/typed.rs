@@ -1,4 +1,4 @@
-//! A value under the SQL type that its query's column was declared with.
+//! A value with the SQL type that was declared for its query's column.
 
 use std::sync::Arc;
 
@@ -9,7 +9,7 @@ use datafusion::logical_expr::{
 };
 use meridian_proto::SqlType;
 
-/// The value as it is; only its field says `sql_type`, and that it may be NULL.
+/// Returns the value unchanged. Only its field changes: it has the type `sql_type` and is nullable.
 pub(crate) fn typed(value: Expr, sql_type: SqlType) -> Expr {
     ScalarUDF::from(Typed { sql_type, signature: Signature::any(1, Volatility::Immutable) }).call(vec![value])
 }

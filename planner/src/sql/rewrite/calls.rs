@@ -1,102 +1,125 @@
-//! Calls of functions: named arguments in their places, and functions that give sets where tables stand.
+//! Rewrites function calls: named arguments become positional, and set-returning functions become tables.
+
+use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, Ident, ObjectName,
-    Select, SelectItem, TableAlias, TableAliasColumnDef, TableFactor, TableFunctionArgs, TableWithJoins, TimezoneInfo,
-    Value, ValueWithSpan,
+    BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgOperator, FunctionArgumentList,
+    FunctionArguments, Ident, ObjectName, Select, SelectItem, TableAlias, TableAliasColumnDef, TableFactor,
+    TableFunctionArgs, TableWithJoins, TimezoneInfo, Value, ValueWithSpan, visit_expressions,
 };
 
+use meridian_hyperfunctions::summaries::{STATS_STDDEV, STATS_SUM, STATS_VARIANCE};
+
+use super::super::calls::Callable;
+use super::super::functions::series_list::SERIES_LIST;
 use super::{call, cast, number, unwrap_number, value};
 use crate::error::SqlError;
 
-/// Arguments of `time_bucket` by name, in the order of its longest form.
+/// Names of `time_bucket`'s arguments, in the order of its longest form.
 const TIME_BUCKET: [&str; 5] = ["bucket_width", "ts", "timezone", "origin", "offset"];
 
-/// The function whose column has the name of its alias.
+/// A function in FROM whose column is named after the function's alias.
 const SERIES: &str = "generate_series";
 
-/// Puts named arguments in their places.
+/// Names of `make_interval`'s arguments, in their order.
+const INTERVAL_PARTS: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
+
+/// Replaces named arguments by positional ones.
 pub(super) fn place_arguments(name: &str, function: &mut Function) -> Result<(), SqlError> {
     let FunctionArguments::List(list) = &mut function.args else { return Ok(()) };
-    if !list.args.iter().any(is_named) {
+    name_assigned(list);
+    if list.args.iter().all(|argument| matches!(argument, FunctionArg::Unnamed(_))) {
         return Ok(());
     }
-    if name == "make_interval" {
-        return place_parts(list);
+    list.args = match name {
+        "make_interval" => {
+            // Missing arguments are 0.
+            let zero = || cast(number(0), DataType::Integer(None));
+            let parts = by_place(name, list, &INTERVAL_PARTS)?;
+            placed(parts.into_iter().map(|part| part.unwrap_or_else(zero)))
+        }
+        "time_bucket" => placed(positional(by_place(name, list, &TIME_BUCKET)?)?),
+        _ => return Err(SqlError::unsupported(format!("named arguments of function {name} are not supported"))),
+    };
+    Ok(())
+}
+
+/// Names arguments such as `start := a`, which sqlparser reads as an operator.
+pub(super) fn name_assigned(list: &mut FunctionArgumentList) {
+    for argument in &mut list.args {
+        if let FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::BinaryOp {
+            left,
+            op: BinaryOperator::Assignment,
+            right,
+        })) = argument
+            && let Expr::Identifier(name) = left.as_ref()
+        {
+            let (name, arg) = (name.clone(), FunctionArgExpr::Expr((**right).clone()));
+            *argument = FunctionArg::Named { name, arg, operator: FunctionArgOperator::Assignment };
+        }
     }
-    if name != "time_bucket" {
-        return Err(SqlError::unsupported(format!("named arguments of function {name} are not supported")));
-    }
-    let mut places: [Option<Expr>; 5] = [const { None }; 5];
-    let mut named = false;
+}
+
+/// Takes the arguments out of a call, in the order of the function's `names`.
+pub(super) fn by_place<const N: usize>(
+    function: &str,
+    list: &mut FunctionArgumentList,
+    names: &[&str; N],
+) -> Result<[Option<Expr>; N], SqlError> {
+    let mut places: [Option<Expr>; N] = [const { None }; N];
+    let mut is_named = false;
     for (index, argument) in std::mem::take(&mut list.args).into_iter().enumerate() {
-        let (place, expr) = match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(_)) if named => {
-                return Err(SqlError::new("42601", "positional argument cannot follow named argument"));
-            }
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => (Some(index), expr),
-            FunctionArg::Named { name, arg: FunctionArgExpr::Expr(expr), .. }
-            | FunctionArg::ExprNamed { name: Expr::Identifier(name), arg: FunctionArgExpr::Expr(expr), .. } => {
-                named = true;
-                (TIME_BUCKET.iter().position(|known| name.value.eq_ignore_ascii_case(known)), expr)
-            }
-            _ => (None, value(Value::Null)),
+        let name = argument_name(&argument);
+        if is_named && name.is_none() {
+            return Err(SqlError::new("42601", "positional argument cannot follow named argument"));
+        }
+        is_named = name.is_some();
+        let place = name.map_or(Some(index), |name| names.iter().position(|known| *known == name));
+        let (FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))
+        | FunctionArg::Named { arg: FunctionArgExpr::Expr(expr), .. }
+        | FunctionArg::ExprNamed { arg: FunctionArgExpr::Expr(expr), .. }) = argument
+        else {
+            return Err(no_such_form(function));
         };
         match place.and_then(|place| places.get_mut(place)) {
             Some(place) if place.is_none() => *place = Some(expr),
-            _ => return Err(no_such_form()),
+            _ => return Err(no_such_form(function)),
         }
     }
-    list.args = positional(places)?.into_iter().map(|expr| FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))).collect();
-    Ok(())
+    Ok(places)
 }
 
-/// Parts of an interval by name, in the order of `make_interval`.
-const INTERVAL_PARTS: [&str; 7] = ["years", "months", "weeks", "days", "hours", "mins", "secs"];
-
-/// Those that are not given are 0.
-fn place_parts(list: &mut FunctionArgumentList) -> Result<(), SqlError> {
-    let unknown = || SqlError::new("42883", "function make_interval does not exist with these arguments");
-    let mut parts: [Option<Expr>; 7] = [const { None }; 7];
-    for (index, argument) in std::mem::take(&mut list.args).into_iter().enumerate() {
-        let (place, expr) = match argument {
-            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => (Some(index), expr),
-            FunctionArg::Named { name, arg: FunctionArgExpr::Expr(expr), .. }
-            | FunctionArg::ExprNamed { name: Expr::Identifier(name), arg: FunctionArgExpr::Expr(expr), .. } => {
-                (INTERVAL_PARTS.iter().position(|known| name.value.eq_ignore_ascii_case(known)), expr)
-            }
-            _ => return Err(unknown()),
-        };
-        match place.and_then(|place| parts.get_mut(place)) {
-            Some(part) if part.is_none() => *part = Some(expr),
-            _ => return Err(unknown()),
+/// The name of a named argument, in lower case.
+pub(super) fn argument_name(argument: &FunctionArg) -> Option<String> {
+    match argument {
+        FunctionArg::Unnamed(_) => None,
+        FunctionArg::Named { name, .. } | FunctionArg::ExprNamed { name: Expr::Identifier(name), .. } => {
+            Some(name.value.to_ascii_lowercase())
         }
+        FunctionArg::ExprNamed { .. } => Some(String::new()),
     }
-    let zero = || cast(number(0), DataType::Integer(None));
-    let parts = parts.into_iter().map(|part| FunctionArg::Unnamed(FunctionArgExpr::Expr(part.unwrap_or_else(zero))));
-    list.args = parts.collect();
-    Ok(())
 }
 
-fn is_named(argument: &FunctionArg) -> bool {
-    !matches!(argument, FunctionArg::Unnamed(_))
+pub(super) fn placed(arguments: impl IntoIterator<Item = Expr>) -> Vec<FunctionArg> {
+    arguments.into_iter().map(|expr| FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))).collect()
 }
 
-fn no_such_form() -> SqlError {
-    SqlError::new("42883", "function time_bucket does not exist with these arguments")
+fn no_such_form(function: &str) -> SqlError {
+    SqlError::new("42883", format!("function {function} does not exist with these arguments"))
         .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
 }
 
-/// Only behind a time zone are there both an origin and an offset.
+/// Arguments of the form of `time_bucket` that fits. Only the form with a time zone accepts both an origin and an
+/// offset.
 fn positional(places: [Option<Expr>; 5]) -> Result<Vec<Expr>, SqlError> {
-    let [Some(width), Some(time), timezone, origin, offset] = places else { return Err(no_such_form()) };
+    let [Some(width), Some(time), timezone, origin, offset] = places else { return Err(no_such_form("time_bucket")) };
     let null = || value(Value::Null);
     Ok(match (timezone, origin, offset) {
         (Some(zone), None, None) => vec![width, time, zone],
         (Some(zone), origin, offset) => {
             vec![width, time, zone, origin.unwrap_or_else(null), offset.unwrap_or_else(null)]
         }
-        (None, Some(_), Some(_)) => return Err(no_such_form()),
+        (None, Some(_), Some(_)) => return Err(no_such_form("time_bucket")),
         (None, Some(origin), None) => {
             let timestamptz = DataType::Timestamp(None, TimezoneInfo::Tz);
             vec![width, time, typed(origin, timestamptz)]
@@ -108,7 +131,7 @@ fn positional(places: [Option<Expr>; 5]) -> Result<Vec<Expr>, SqlError> {
     })
 }
 
-/// A literal without a type, which would be read as a time zone there.
+/// Adds a cast to an untyped literal, which would otherwise be read as a time zone.
 fn typed(expr: Expr, data_type: DataType) -> Expr {
     match &expr {
         Expr::Value(ValueWithSpan {
@@ -119,7 +142,22 @@ fn typed(expr: Expr, data_type: DataType) -> Expr {
     }
 }
 
-/// `age(time)` is counted from the midnight that today began with.
+/// The function that `stddev(stats_agg(v))` calls. Other calls of that name are aggregates.
+pub(super) fn reader_of_statistics(name: &str, function: &Function) -> Option<&'static str> {
+    let FunctionArguments::List(list) = &function.args else { return None };
+    let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Function(summary)))) = list.args.first() else {
+        return None;
+    };
+    let reader = match name {
+        "stddev" => STATS_STDDEV,
+        "sum" => STATS_SUM,
+        "variance" => STATS_VARIANCE,
+        _ => return None,
+    };
+    (function_name(&summary.name)? == "stats_agg").then_some(reader)
+}
+
+/// Rewrites `age(time)`, which counts from the beginning of the current day.
 pub(super) fn age_today(function: &Function) -> Option<Expr> {
     let FunctionArguments::List(list) = &function.args else { return None };
     let [FunctionArg::Unnamed(FunctionArgExpr::Expr(time))] = list.args.as_slice() else { return None };
@@ -127,7 +165,7 @@ pub(super) fn age_today(function: &Function) -> Option<Expr> {
     (function_name(&function.name)? == "age").then(|| call("age", vec![today, time.clone()]))
 }
 
-/// `current_timestamp(3)`: with so many digits.
+/// Rewrites `current_timestamp(3)`, which rounds to that number of digits.
 pub(super) fn rounded_clock(function: &Function) -> Option<Expr> {
     let FunctionArguments::List(list) = &function.args else { return None };
     let [FunctionArg::Unnamed(FunctionArgExpr::Expr(digits))] = list.args.as_slice() else { return None };
@@ -145,7 +183,43 @@ pub(super) fn rounded_clock(function: &Function) -> Option<Expr> {
     Some(cast(call(&name, vec![]), data_type))
 }
 
-/// The column of a function in FROM has the name of the function's alias, or of the function.
+/// Rewrites `FROM pg_catalog.unnest(a)`. sqlparser recognizes UNNEST only without a schema.
+pub(super) fn unnest_qualified(table: &mut TableFactor) {
+    let TableFactor::Table { name, alias, args: Some(args), with_ordinality, .. } = table else { return };
+    if name.0.len() < 2 || function_name(name).is_none_or(|name| name != "unnest") {
+        return;
+    }
+    let expr = |argument: &FunctionArg| match argument {
+        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
+        _ => None,
+    };
+    if let Some(array_exprs) = args.args.iter().map(expr).collect() {
+        let (alias, with_ordinality) = (alias.take(), *with_ordinality);
+        *table =
+            TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_offset_alias: None, with_ordinality };
+    }
+}
+
+/// Rewrites `FROM generate_series(1, t.n)`. If the bounds are columns, each row has a series of its own.
+pub(super) fn series_of_columns(table: &mut TableFactor) {
+    let TableFactor::Table { name, alias, args: Some(args), with_ordinality, .. } = table else { return };
+    let names_columns = visit_expressions(&args.args, |expr| match expr {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    });
+    if names_columns.is_continue() || function_name(name).is_none_or(|name| name != SERIES) {
+        return;
+    }
+    name_column(alias, SERIES);
+    let mut list = call(SERIES_LIST, vec![]);
+    if let Expr::Function(Function { args: FunctionArguments::List(given), .. }) = &mut list {
+        given.args.clone_from(&args.args);
+    }
+    let (alias, with_ordinality, array_exprs) = (alias.take(), *with_ordinality, vec![list]);
+    *table = TableFactor::UNNEST { alias, array_exprs, with_offset: false, with_offset_alias: None, with_ordinality };
+}
+
+/// Names the column of a function in FROM after the function's alias, or after the function.
 pub(super) fn name_function_column(table: &mut TableFactor) -> Result<(), SqlError> {
     let unsupported = || SqlError::unsupported("WITH ORDINALITY is not supported");
     match table {
@@ -155,13 +229,16 @@ pub(super) fn name_function_column(table: &mut TableFactor) -> Result<(), SqlErr
             }
             let Some(function) = function_name(name) else { return Ok(()) };
             *name = ObjectName::from(vec![Ident::new(function.clone())]);
-            if function == SERIES {
+            // Functions with several columns name them themselves.
+            if !has_columns(&function) {
                 name_column(alias, &function);
             }
         }
-        TableFactor::Function { name, alias, .. } if function_name(name).is_some_and(|name| name == SERIES) => {
-            *name = ObjectName::from(vec![Ident::new(SERIES)]);
-            name_column(alias, SERIES);
+        TableFactor::Function { name, alias, .. } => {
+            if let Some(function) = function_name(name).filter(|function| !has_columns(function)) {
+                *name = ObjectName::from(vec![Ident::new(function.clone())]);
+                name_column(alias, &function);
+            }
         }
         TableFactor::UNNEST { array_exprs, alias, with_ordinality, .. } => {
             if *with_ordinality {
@@ -176,7 +253,11 @@ pub(super) fn name_function_column(table: &mut TableFactor) -> Result<(), SqlErr
     Ok(())
 }
 
-/// The function's name in small letters, without PostgreSQL's own schema.
+fn has_columns(function: &str) -> bool {
+    function == "pg_get_keywords" || Callable::find(function).is_some()
+}
+
+/// The function's name in lower case, without the schema `pg_catalog`.
 fn function_name(name: &ObjectName) -> Option<String> {
     let parts = match name.0.as_slice() {
         [schema, rest @ ..] if schema.as_ident().is_some_and(|s| s.value.eq_ignore_ascii_case("pg_catalog")) => rest,
@@ -203,7 +284,7 @@ fn name_column(alias: &mut Option<TableAlias>, function: &str) {
     }
 }
 
-/// `SELECT generate_series(...)` without FROM reads the series as a table.
+/// Rewrites `SELECT generate_series(...)` without FROM, so that the series is read as a table.
 pub(super) fn series_to_table(select: &mut Select) -> Result<(), SqlError> {
     let is_series = |item: &SelectItem| match item {
         SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => series_call(expr).is_some(),

@@ -1,11 +1,12 @@
-//! DISTINCT ON is a set of expressions; DataFusion reads it as a list that begins as ORDER BY does, and ends before it.
+//! In PostgreSQL the expressions of DISTINCT ON are a set. DataFusion reads them as a list, which must be a prefix of
+//! ORDER BY.
 
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, OrderByExpr, OrderByKind, OrderByOptions, Query, SelectItem, SetExpr, Value,
 };
 
-/// Puts the expressions in the order in which ORDER BY has them, those that it does not have last, and at the end of
-/// ORDER BY, too. What ORDER BY begins with and the set does not have is an error that planning tells.
+/// Sorts the expressions of DISTINCT ON as ORDER BY has them. Expressions that ORDER BY lacks come last, and are
+/// appended to ORDER BY. If ORDER BY begins with an expression that DISTINCT ON lacks, planning reports the error.
 pub(super) fn order_as_sorted(query: &mut Query) {
     let Some(OrderByKind::Expressions(sorted)) = query.order_by.as_mut().map(|order| &mut order.kind) else { return };
     let SetExpr::Select(select) = query.body.as_mut() else { return };
@@ -20,7 +21,7 @@ pub(super) fn order_as_sorted(query: &mut Query) {
     sorted.extend(rest.map(|expr| OrderByExpr { expr, options: OrderByOptions::default(), with_fill: None }));
 }
 
-/// A number is the place of a column in the select list.
+/// Replaces a number, which is the position of a selected column, by that column's expression.
 fn name_position(expr: &mut Expr, columns: &[SelectItem]) {
     let Expr::Value(value) = &*expr else { return };
     let Value::Number(number, _) = &value.value else { return };

@@ -1,5 +1,5 @@
-//! Forms whose work doubles with each level that they nest within themselves: DataFusion checks a subquery once more for
-//! each one around it, and writes the first arguments of COALESCE twice. They may nest as deep as takes little time.
+//! Limits the depth of forms whose planning time doubles with each level. DataFusion checks a subquery again for each
+//! subquery around it. It also duplicates the first arguments of COALESCE. The limits keep the planning time short.
 
 use std::ops::ControlFlow;
 
@@ -10,7 +10,7 @@ use crate::error::SqlError;
 const SUBQUERIES_MAX: usize = 14;
 const COALESCES_MAX: usize = 8;
 
-/// 54001 where they nest deeper.
+/// Fails with 54001 if a statement nests too deeply.
 pub(super) fn check_nesting(tree: &impl Visit) -> Result<(), SqlError> {
     match tree.visit(&mut Nesting::default()) {
         ControlFlow::Continue(()) => Ok(()),

@@ -1,10 +1,18 @@
-//! Row values: comparisons of two rows are put as comparisons of their columns.
+//! Row values. Comparisons of two rows become comparisons of their columns. Rows stay rows when they are compared with
+//! a subquery, and in `count(DISTINCT (a, b))`.
 
-use datafusion::sql::sqlparser::ast::{BinaryOperator, Expr};
+use datafusion::sql::sqlparser::ast::{
+    BinaryOperator, DuplicateTreatment, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Query, SetExpr,
+    TableFactor, UnaryOperator, Value,
+};
 
+use super::super::calls::function_name;
+use super::super::names::HIDDEN;
+use super::super::parse::parse_query_text;
 use crate::error::SqlError;
 
-/// `(a, b) op (c, d)` and `(a, b) IN ((c, d), ...)`. `None`: no row is among the operands.
+/// Rewrites an expression with rows as operands, such as `(a, b) op (c, d)` and `(a, b) IN ((c, d), ...)`. `None` if it
+/// has none.
 pub(super) fn compare_rows(expr: &Expr) -> Result<Option<Expr>, SqlError> {
     match expr {
         Expr::BinaryOp { left, op, right } => match (row(left), row(right)) {
@@ -20,18 +28,67 @@ pub(super) fn compare_rows(expr: &Expr) -> Result<Option<Expr>, SqlError> {
             let equal = list.iter().map(equal).collect::<Result<Vec<_>, _>>()?;
             let Some(found) = join(equal, &BinaryOperator::Or) else { return Err(unsupported()) };
             let found = Expr::Nested(Box::new(found));
-            Ok(Some(if *negated {
-                let op = datafusion::sql::sqlparser::ast::UnaryOperator::Not;
-                Expr::Nested(Box::new(Expr::UnaryOp { op, expr: Box::new(found) }))
-            } else {
-                found
-            }))
+            Ok(Some(if *negated { not(found) } else { found }))
+        }
+        Expr::InSubquery { expr: left, subquery, negated } => {
+            let Some(columns) = row(left) else { return Ok(None) };
+            if matches!(columns.first(), Some(Expr::Identifier(_) | Expr::CompoundIdentifier(_))) {
+                let left = Box::new(held(columns));
+                return Ok(Some(Expr::InSubquery { expr: left, subquery: subquery.clone(), negated: *negated }));
+            }
+            let (left, subquery) = with_constant(columns, subquery)?;
+            Ok(Some(Expr::InSubquery { expr: Box::new(left), subquery: Box::new(subquery), negated: *negated }))
+        }
+        Expr::Function(function) if function_name(&function.name).is_some_and(|name| name == "count") => {
+            let mut function = function.clone();
+            let FunctionArguments::List(list) = &mut function.args else { return Ok(None) };
+            let [FunctionArg::Unnamed(FunctionArgExpr::Expr(counted))] = list.args.as_mut_slice() else {
+                return Ok(None);
+            };
+            let Some(columns) = row(counted).filter(|_| list.duplicate_treatment == Some(DuplicateTreatment::Distinct))
+            else {
+                return Ok(None);
+            };
+            *counted = held(columns);
+            Ok(Some(Expr::Function(function)))
         }
         _ => Ok(None),
     }
 }
 
-/// What is left of rows after all comparisons were put otherwise.
+/// A row that stays a row.
+fn held(columns: &[Expr]) -> Expr {
+    Expr::Struct { values: columns.to_vec(), fields: vec![] }
+}
+
+/// Converts a row to a tuple, as which DataFusion compares it with a subquery.
+pub(super) fn row_of_subquery(expr: &mut Expr) {
+    if let Expr::Struct { values, .. } = expr {
+        *expr = Expr::Tuple(std::mem::take(values));
+    }
+}
+
+/// Adds the same constant before the columns on both sides of `(a + 1, b) IN (SELECT ...)`. DataFusion recognizes a row
+/// only if it begins with a column or a literal.
+fn with_constant(columns: &[Expr], subquery: &Query) -> Result<(Expr, Query), SqlError> {
+    let names = (0..columns.len()).map(|index| format!("\"{HIDDEN}{index}\"")).collect::<Vec<_>>().join(", ");
+    let text = format!("SELECT true, {names} FROM (SELECT 1) AS \"{HIDDEN}\" ({names})");
+    let mut around = parse_query_text(&text)?.as_ref().clone();
+    if let SetExpr::Select(select) = around.body.as_mut()
+        && let Some(TableFactor::Derived { subquery: inner, .. }) =
+            select.from.first_mut().map(|from| &mut from.relation)
+    {
+        **inner = subquery.clone();
+    }
+    let constant = Expr::Value(Value::Boolean(true).with_empty_span());
+    Ok((held(&[&[constant], columns].concat()), around))
+}
+
+fn not(expr: Expr) -> Expr {
+    Expr::Nested(Box::new(Expr::UnaryOp { op: UnaryOperator::Not, expr: Box::new(expr) }))
+}
+
+/// The error for rows that are left after all comparisons were rewritten.
 pub(super) fn unsupported() -> SqlError {
     SqlError::unsupported("row values are not supported here")
 }
@@ -48,6 +105,9 @@ fn compare(left: &[Expr], op: &BinaryOperator, right: &[Expr]) -> Result<Expr, S
     if left.len() != right.len() {
         return Err(SqlError::new("42601", "unequal number of entries in row expressions"));
     }
+    if *op == BinaryOperator::Overlaps {
+        return overlap(left, right);
+    }
     let each = |op: &BinaryOperator| left.iter().zip(right).map(|(l, r)| binary(l, op, r)).collect::<Vec<_>>();
     let whole = match op {
         BinaryOperator::Eq => join(each(op), &BinaryOperator::And),
@@ -59,7 +119,15 @@ fn compare(left: &[Expr], op: &BinaryOperator, right: &[Expr]) -> Result<Expr, S
     whole.map(|whole| Expr::Nested(Box::new(whole))).ok_or_else(unsupported)
 }
 
-/// `a < c OR (a = c AND b <= d)`: the last columns are compared by the operator itself.
+/// Rewrites `(start, end) OVERLAPS (start, end)`.
+fn overlap(left: &[Expr], right: &[Expr]) -> Result<Expr, SqlError> {
+    if left.len() != 2 {
+        return Err(SqlError::new("42601", "wrong number of parameters on left side of OVERLAPS expression"));
+    }
+    Ok(super::call("overlaps", [left, right].concat()))
+}
+
+/// Compares rows by order, as `a < c OR (a = c AND b <= d)`. `strict` compares all columns but the last, `op` the last.
 fn ordered(left: &[Expr], strict: &BinaryOperator, op: &BinaryOperator, right: &[Expr]) -> Option<Expr> {
     let ([l, left @ ..], [r, right @ ..]) = (left, right) else { return None };
     if left.is_empty() {

@@ -1,0 +1,244 @@
+//! Functions on single jobs: `add_job`, `alter_job`, `delete_job`, `run_job`.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+use datafusion::scalar::ScalarValue;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::{AlterJob, Command};
+use meridian_proto::job::{Job, Schedule, no_time};
+use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
+
+use super::policies::{Policy, Task, check_interval, create, full_config};
+use super::{Answer, Call, nothing};
+use crate::error::SqlError;
+use crate::exec::access::role_name;
+use crate::exec::catalog::StatementCatalog;
+use crate::exec::virtual_table::{Row, text};
+use crate::outcome::record_field;
+use crate::schedule;
+use crate::sql::set_function::alter_job_columns;
+
+/// Seconds after a failure until `add_job`'s jobs run again.
+const RETRY_S: i64 = 300;
+
+impl StatementCatalog {
+    /// All jobs by id, with the changes of the open transaction.
+    pub(super) fn jobs(&self) -> Vec<Arc<Job>> {
+        let mut jobs: BTreeMap<JobId, Arc<Job>> = self.view.jobs().map(|job| (job.id, Arc::clone(job))).collect();
+        let deferred = self.deferred.as_ref().map(|deferred| deferred.commands()).unwrap_or_default();
+        for command in self.overlay.jobs.iter().chain(&deferred) {
+            match command {
+                Command::CreateJob(job) => {
+                    jobs.insert(job.id, Arc::new(Job::clone(job)));
+                }
+                Command::AlterJob(alter) => {
+                    if let Some(job) = jobs.get_mut(&alter.id) {
+                        *job = Arc::new(altered(job, alter));
+                    }
+                }
+                Command::DropJob { id } => {
+                    jobs.remove(id);
+                }
+                _ => {}
+            }
+        }
+        jobs.into_values().filter(|job| !self.overlay.dropped.contains(&job.table)).collect()
+    }
+
+    pub(super) fn table_of_job(&self, job: &Job) -> Option<Arc<Table>> {
+        self.tables().into_iter().find(|table| table.id == job.table)
+    }
+
+    /// The owner of a job, which is the owner of its hypertable.
+    pub(super) fn owner_of_job(&self, job: &Job) -> (RoleId, String) {
+        let own = self.overlay.created.iter().any(|pending| pending.table.id == job.table);
+        let owner = if own { self.actor.role } else { self.view.access(job.table.0).owner };
+        (owner, role_name(&self.view, owner).unwrap_or_default())
+    }
+}
+
+fn altered(job: &Job, alter: &AlterJob) -> Job {
+    let mut job = job.clone();
+    (job.config, job.schedule, job.is_scheduled) = (alter.config.clone(), alter.schedule.clone(), alter.is_scheduled);
+    job.history.next_start = alter.next_start.or(job.history.next_start);
+    job
+}
+
+impl Call {
+    /// The job that the next argument names. `verb` is what the statement's role must be allowed to do with it.
+    fn job(&mut self, verb: &str) -> Result<Arc<Job>, SqlError> {
+        let id = self.integer()?.ok_or_else(|| SqlError::new("22023", "job ID cannot be NULL"))?;
+        let found = self.catalog.jobs().into_iter().find(|job| i64::from(job.id.0) == i64::from(id));
+        let job = found.ok_or_else(|| SqlError::new("42704", format!("job {id} not found")))?;
+        let (owner, name) = self.catalog.owner_of_job(&job);
+        if self.catalog.actor.acts_as(owner) {
+            return Ok(job);
+        }
+        let user = &self.catalog.actor.name;
+        let detail = format!("Job {id} is owned by role \"{name}\" but user \"{user}\" does not belong to that role.");
+        Err(SqlError::new("42501", format!("insufficient permissions to {verb} job {id}")).with_detail(detail))
+    }
+
+    /// The policy whose procedure the next argument names.
+    fn procedure(&mut self) -> Result<Policy, SqlError> {
+        let missing = || SqlError::new("22023", "function or procedure cannot be NULL");
+        let name = self.text()?.ok_or_else(missing)?;
+        Policy::of_procedure(&name).ok_or_else(|| {
+            SqlError::new("42883", format!("function \"{name}\" does not exist"))
+                .with_hint("Jobs can call _timescaledb_functions.policy_retention and policy_compression.")
+        })
+    }
+
+    /// Reads the function that checks a configuration. Only the built-in ones exist, and they always run.
+    fn check_function(&mut self) -> Result<(), SqlError> {
+        let Some(name) = self.text()? else { return Ok(()) };
+        let checked = name.strip_suffix("_check").and_then(Policy::of_procedure);
+        checked.map(|_| ()).ok_or_else(|| SqlError::new("42883", format!("function \"{name}\" does not exist")))
+    }
+}
+
+pub(super) async fn add_job(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let policy = call.procedure()?;
+    let interval = call.interval()?.ok_or_else(|| SqlError::new("22023", "schedule interval cannot be NULL"))?;
+    let config = call.json()?.ok_or_else(|| SqlError::new("XX000", "config must not be NULL"))?;
+    let (initial_start, is_scheduled) = (call.time()?, call.flag()?.unwrap_or(true));
+    call.check_function()?;
+    let (is_fixed, time_zone) = (call.flag()?.unwrap_or(true), call.time_zone()?);
+    check_interval(interval, is_fixed)?;
+    let task = Task::read(policy, &config, &call.catalog)?;
+    let now = TimeUs(call.environment.statement_us);
+    let schedule = Schedule {
+        interval,
+        initial_start: initial_start.or(is_fixed.then_some(now)),
+        is_fixed,
+        time_zone,
+        runtime_max: no_time(),
+        retries_max: -1,
+        retry_period: arrow::datatypes::IntervalMonthDayNano { nanoseconds: RETRY_S * 1_000_000_000, ..no_time() },
+    };
+    let id = create(&call, policy, &task.table, task.config, schedule, is_scheduled).await?;
+    Ok(ScalarValue::Int32(i32::try_from(id.0).ok()))
+}
+
+pub(super) async fn delete_job(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let id = call.job("delete")?.id;
+    call.catalog.change(Command::DropJob { id }).await?;
+    Ok(nothing())
+}
+
+/// Runs a job now, in this session. As in TimescaleDB, its statistics do not count this.
+pub(super) async fn run_job(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let job = call.job("run")?;
+    let missing = || SqlError::new("42883", format!("procedure {} does not exist", job.procedure));
+    let policy = Policy::of_procedure(&job.procedure).ok_or_else(missing)?;
+    let config = full_config(&job, call.catalog.table_of_job(&job).as_deref());
+    Task::read(policy, &config, &call.catalog)?.run(&call.catalog, &call.environment).await?;
+    Ok(nothing())
+}
+
+/// Changes a job. Answers its new definition; `None` if there is no such job and `if_exists` is set.
+pub(in crate::exec) async fn alter_job(mut call: Call) -> Result<Option<Row>, SqlError> {
+    call.environment.check_may_write(call.name)?;
+    let found = call.job("alter");
+    let (interval, runtime_max, retries_max) = (call.interval()?, call.interval()?, call.integer()?);
+    let (retry_period, is_scheduled, config) = (call.interval()?, call.flag()?, call.json()?);
+    let (mut next_start, if_exists) = (call.time()?, call.flag()?.unwrap_or(false));
+    call.check_function()?;
+    let (is_fixed, initial_start, time_zone) = (call.flag()?, call.time()?, call.time_zone()?);
+    let job = match found {
+        Ok(job) => job,
+        Err(error) if if_exists && error.sqlstate == "42704" => {
+            call.environment.tell("NOTICE", format!("{}, skipping", error.message), None);
+            return Ok(None);
+        }
+        Err(error) => return Err(error),
+    };
+    let now = TimeUs(call.environment.statement_us);
+    let was = &job.schedule;
+    let fixed = is_fixed.unwrap_or(was.is_fixed);
+    let schedule = Schedule {
+        interval: interval.unwrap_or(was.interval),
+        initial_start: initial_start.or(was.initial_start).or(fixed.then_some(now)),
+        is_fixed: fixed,
+        time_zone: time_zone.or_else(|| was.time_zone.clone()),
+        runtime_max: runtime_max.unwrap_or(was.runtime_max),
+        retries_max: retries_max.unwrap_or(was.retries_max),
+        retry_period: retry_period.unwrap_or(was.retry_period),
+    };
+    check_interval(schedule.interval, schedule.is_fixed)?;
+    if next_start.is_none() && !starts_alike(&schedule, was) {
+        let from = if schedule.is_fixed { Some(now) } else { job.history.last_finish };
+        next_start = from.map(|from| schedule::after_success(&schedule, from));
+    }
+    let config = match config {
+        None => job.config.clone(),
+        Some(config) => {
+            let policy = Policy::of_procedure(&job.procedure);
+            let policy = policy.ok_or_else(|| SqlError::unsupported("the job's procedure is not known here"))?;
+            let task = Task::read(policy, &config, &call.catalog)?;
+            if task.table.id != job.table {
+                return Err(SqlError::unsupported("a job cannot move to another hypertable"));
+            }
+            task.config
+        }
+    };
+    let is_scheduled = is_scheduled.unwrap_or(job.is_scheduled);
+    let alter = AlterJob { id: job.id, config, schedule, is_scheduled, next_start };
+    let row = job_row(&altered(&job, &alter), &call.catalog);
+    call.catalog.change(Command::AlterJob(Box::new(alter))).await?;
+    Ok(Some(row))
+}
+
+/// Whether the next start is the same by both schedules.
+fn starts_alike(one: &Schedule, other: &Schedule) -> bool {
+    (one.interval, one.initial_start, one.is_fixed, &one.time_zone)
+        == (other.interval, other.initial_start, other.is_fixed, &other.time_zone)
+}
+
+pub(super) fn time_value(time: Option<TimeUs>) -> ScalarValue {
+    ScalarValue::TimestampMicrosecond(time.map(|time| time.0), Some(Arc::from("UTC")))
+}
+
+fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
+    let schedule = &job.schedule;
+    vec![
+        ScalarValue::Int32(i32::try_from(job.id.0).ok()),
+        ScalarValue::IntervalMonthDayNano(Some(schedule.interval)),
+        ScalarValue::IntervalMonthDayNano(Some(schedule.runtime_max)),
+        ScalarValue::Int32(Some(schedule.retries_max)),
+        ScalarValue::IntervalMonthDayNano(Some(schedule.retry_period)),
+        ScalarValue::Boolean(Some(job.is_scheduled)),
+        config_value(job, catalog),
+        time_value(job.history.next_start),
+        text(format!("_timescaledb_functions.{}_check", job.procedure)),
+        ScalarValue::Boolean(Some(schedule.is_fixed)),
+        time_value(schedule.initial_start),
+        ScalarValue::Utf8(schedule.time_zone.clone()),
+    ]
+}
+
+/// The configuration as a jsonb.
+pub(super) fn config_value(job: &Job, catalog: &StatementCatalog) -> ScalarValue {
+    let config = full_config(job, catalog.table_of_job(job).as_deref());
+    let format = meridian_pgtypes::Format::default();
+    let read = meridian_pgtypes::from_text(&SqlType::Jsonb, &Bytes::from(config), &format);
+    read.ok().and_then(|array| ScalarValue::try_from_array(&array, 0).ok()).unwrap_or(ScalarValue::Utf8(None))
+}
+
+/// `alter_job` in a SELECT list, where it returns a record.
+pub(super) async fn alter_job_record(call: Call) -> Answer {
+    let format = Arc::clone(&call.environment.format);
+    let Some(row) = alter_job(call).await? else { return Ok(ScalarValue::Utf8(None)) };
+    let mut fields = Vec::with_capacity(row.len());
+    for (value, (_, sql_type)) in row.iter().zip(alter_job_columns()) {
+        let shown =
+            if value.is_null() { None } else { meridian_pgtypes::to_text(&sql_type, &value.to_array()?, 0, &format) };
+        fields.push(shown.map(|shown| record_field(&shown)).unwrap_or_default());
+    }
+    Ok(text(format!("({})", fields.join(","))))
+}

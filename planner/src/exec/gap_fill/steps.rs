@@ -1,0 +1,136 @@
+//! Decides which rows come out: those of the input, and one for each bucket that is missing between them.
+
+use meridian_hyperfunctions::BucketRange;
+
+/// A row of the output. Rows of the input are given by their places.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Step {
+    pub time: i64,
+    /// The row of the input; `None` for a gap.
+    pub row: Option<usize>,
+    /// A row of the same group.
+    pub member: usize,
+    /// The row after a gap; `None` after the last row of the group.
+    pub next: Option<usize>,
+    /// Whether the group begins here.
+    pub is_first: bool,
+}
+
+pub(super) struct Steps {
+    range: BucketRange,
+    /// The buckets that the current group has not reached; `None` before the first group.
+    buckets: Option<BucketRange>,
+    times: Vec<i64>,
+    /// Whether a row belongs to another group than the one before it.
+    begins: Vec<bool>,
+    row: usize,
+    /// Whether the group of `row` has begun. It begins before its first row if that is not in the first bucket.
+    has_begun: bool,
+    is_first: bool,
+}
+
+impl Steps {
+    /// Without groups, all buckets come out even if there are no rows.
+    pub(super) fn new(range: BucketRange, has_groups: bool) -> Self {
+        let buckets = if has_groups { None } else { Some(range.clone()) };
+        Self { range, buckets, times: Vec::new(), begins: Vec::new(), row: 0, has_begun: false, is_first: true }
+    }
+
+    /// Continues with these rows, from the place `row`. The rows before it have come out already.
+    pub(super) fn read(&mut self, times: Vec<i64>, begins: Vec<bool>, row: usize) {
+        (self.times, self.begins, self.row, self.has_begun) = (times, begins, row, false);
+    }
+
+    /// Start of the first bucket.
+    pub(super) fn start(&self) -> i64 {
+        self.range.start()
+    }
+
+    pub(super) fn times(&self) -> &[i64] {
+        &self.times
+    }
+
+    /// The next steps, at most `count`. Fewer are returned at the end of the rows. `has_ended` tells whether there are
+    /// no further rows.
+    pub(super) fn take(&mut self, count: usize, has_ended: bool) -> Vec<Step> {
+        std::iter::from_fn(|| self.next(has_ended)).take(count).collect()
+    }
+
+    fn next(&mut self, has_ended: bool) -> Option<Step> {
+        let row = self.row;
+        let before = row.saturating_sub(1);
+        let Some(time) = self.times.get(row).copied() else {
+            return if has_ended { self.gap(None, before, None) } else { None };
+        };
+        if self.begins[row] && !self.has_begun {
+            if let Some(gap) = self.gap(None, before, None) {
+                return Some(gap);
+            }
+            self.buckets = Some(self.range.clone());
+            (self.has_begun, self.is_first) = (true, true);
+        }
+        if let Some(gap) = self.gap(Some(time), row, Some(row)) {
+            return Some(gap);
+        }
+        if let Some(buckets) = &mut self.buckets
+            && buckets.current() == Some(time)
+        {
+            buckets.advance();
+        }
+        (self.row, self.has_begun) = (row + 1, false);
+        Some(Step { time, row: Some(row), member: row, next: None, is_first: std::mem::take(&mut self.is_first) })
+    }
+
+    /// A gap before `until`, or before the end of the range.
+    fn gap(&mut self, until: Option<i64>, member: usize, next: Option<usize>) -> Option<Step> {
+        let buckets = self.buckets.as_mut()?;
+        let time = buckets.current().filter(|time| until.is_none_or(|until| *time < until))?;
+        buckets.advance();
+        Some(Step { time, row: None, member, next, is_first: std::mem::take(&mut self.is_first) })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Steps in the form `time` for rows and `(time)` for gaps, with `|` where a group begins.
+    fn texts(steps: &[Step]) -> String {
+        let text = |step: &Step| {
+            let mark = if step.is_first { "|" } else { "" };
+            if step.row.is_some() { format!("{mark}{}", step.time) } else { format!("{mark}({})", step.time) }
+        };
+        steps.iter().map(text).collect::<Vec<_>>().join(" ")
+    }
+
+    fn range() -> BucketRange {
+        BucketRange::of_integers(10, 0, 40).unwrap()
+    }
+
+    #[test]
+    fn gaps_are_filled_within_the_range_only() {
+        let check = |times: &[i64], expected: &str| {
+            let mut steps = Steps::new(range(), false);
+            steps.read(times.to_vec(), vec![false; times.len()], 0);
+            assert_eq!(texts(&steps.take(100, true)), expected);
+        };
+        check(&[10, 30], "|(0) 10 (20) 30");
+        check(&[-20, 0, 60], "|-20 0 (10) (20) (30) 60");
+        check(&[50], "|(0) (10) (20) (30) 50");
+        check(&[], "|(0) (10) (20) (30)");
+    }
+
+    #[test]
+    fn each_group_is_filled_by_itself_across_batches() {
+        let mut steps = Steps::new(range(), true);
+        steps.read(vec![10, 20, 20], vec![true, false, true], 0);
+        assert_eq!(texts(&steps.take(4, false)), "|(0) 10 20 (30)");
+        assert_eq!(texts(&steps.take(100, false)), "|(0) (10) 20");
+        // The last row of the batch before comes first again.
+        steps.read(vec![20, 30, 0], vec![false, false, true], 1);
+        let found = steps.take(100, true);
+        assert_eq!(texts(&found), "30 |0 (10) (20) (30)");
+        assert_eq!(found.last().map(|step| (step.member, step.next)), Some((2, None)));
+        assert!(Steps::new(range(), true).take(100, true).is_empty(), "no group, no rows");
+    }
+}

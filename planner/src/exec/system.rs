@@ -1,0 +1,84 @@
+//! PostgreSQL's system catalogs, `pg_catalog` and `information_schema`, and the functions that clients call on them.
+//! Their rows are computed from the statement's own catalog. Queries on them are planned and executed like any other.
+//!
+//! Modules in order; each uses those above it. `definitions`, `fixed` and `types` use one another, and so do
+//! `functions` and `privileges`.
+
+mod definitions;
+mod fixed;
+mod types;
+mod values;
+
+mod relations;
+
+mod catalogs;
+mod constraints;
+mod information_schema;
+pub(crate) mod keywords;
+mod roles;
+mod sequences;
+mod views;
+
+mod objects;
+
+mod call;
+mod functions;
+mod privileges;
+
+use std::collections::HashMap;
+use std::sync::{Arc, LazyLock, Mutex, PoisonError};
+
+use arrow::array::RecordBatch;
+use datafusion::catalog::TableProvider;
+use datafusion::common::Result;
+
+use self::definitions::{Definition, INFORMATION_SCHEMA};
+use self::values::batch;
+use super::catalog::StatementCatalog;
+use super::virtual_table::VirtualTable;
+pub(crate) use catalogs::EXTENSION;
+pub(crate) use functions::find as find_function;
+pub(crate) use keywords::{KEYWORDS, keywords};
+pub(crate) use objects::StatementObjects;
+
+/// Whether a name without a schema is a relation of `pg_catalog`, which is searched before all other schemas.
+pub(crate) fn is_system_name(name: &str) -> bool {
+    definitions::find(None, name).is_some()
+}
+
+/// The relation with this name in `pg_catalog` or `information_schema`.
+pub(crate) fn system_table(
+    catalog: &StatementCatalog,
+    schema: Option<&str>,
+    name: &str,
+) -> Option<Arc<dyn TableProvider>> {
+    let definition = definitions::find(schema, name)?;
+    let catalog = catalog.clone();
+    Some(VirtualTable::of_batches(Arc::clone(&definition.arrow), move || read(definition, &catalog)))
+}
+
+fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<RecordBatch>> {
+    let rows = if definition.schema == INFORMATION_SCHEMA {
+        information_schema::rows(catalog, definition.name)
+    } else {
+        catalogs::rows(catalog, definition.name).or_else(|| views::rows(catalog, definition.name))
+    };
+    Ok(vec![constant(definition)?, batch(definition, &rows.unwrap_or_default())?])
+}
+
+/// Rows that are the same in every cluster. They are computed once.
+fn constant(definition: &Definition) -> Result<RecordBatch> {
+    static MADE: LazyLock<Mutex<HashMap<u32, RecordBatch>>> = LazyLock::new(Mutex::default);
+    let made = || MADE.lock().unwrap_or_else(PoisonError::into_inner);
+    if let Some(batch) = made().get(&definition.oid) {
+        return Ok(batch.clone());
+    }
+    let mut rows = Vec::new();
+    if definition.schema != INFORMATION_SCHEMA {
+        rows = fixed::rows(definition.name);
+        rows.extend(catalogs::constant_rows(definition.name));
+    }
+    let batch = batch(definition, &rows)?;
+    made().insert(definition.oid, batch.clone());
+    Ok(batch)
+}

@@ -1,0 +1,264 @@
+//! Functions of `pg_catalog` about catalog objects: names, definitions, comments, visibility without a schema.
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::RoleId;
+
+use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts};
+use super::call::Parameter::{Flag, Number, Object, Text};
+use super::call::{Arguments, Context, Function, Parameter, of_statement};
+use super::catalogs::{EXTENSION_ABOUT, EXTENSION_OID};
+use super::fixed::FunctionRow;
+use super::objects::{StatementObjects, function_by_oid};
+use super::privileges::PRIVILEGES;
+use super::relations::schemas as all_schemas;
+use super::types::{type_name, type_row};
+use super::values::Value;
+use super::views::view_query;
+use super::{constraints, sequences};
+use crate::error::SqlError;
+use crate::exec::access::role_name;
+use crate::exec::catalog::StatementCatalog;
+use crate::sql::catalog_types::CatalogType;
+use crate::sql::environment::Environment;
+use crate::sql::identifiers::Objects;
+
+/// The catalog function of that name for a statement; `None` for other names.
+pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+    let function = FUNCTIONS.iter().chain(PRIVILEGES).find(|function| function.name == name)?;
+    let objects = StatementObjects::new(catalog.clone());
+    Some(Arc::new(of_statement(function, Context { objects, environment: Arc::clone(environment) })))
+}
+
+type Run = fn(&Context, &Arguments) -> Result<Value, SqlError>;
+
+/// A function that returns NULL if an argument is NULL. Only the first `least` arguments are required.
+pub(super) const fn strict(
+    name: &'static str,
+    parameters: &'static [Parameter],
+    least: usize,
+    gives: super::call::Gives,
+    run: Run,
+) -> Function {
+    Function { name, parameters, least, gives, is_strict: true, run }
+}
+
+/// A function about objects that never exist here. Always returns NULL.
+const fn absent(name: &'static str, parameters: &'static [Parameter]) -> Function {
+    strict(name, parameters, 1, GivesText, |_, _| Ok(Value::Null))
+}
+
+const fn visible(name: &'static str, run: Run) -> Function {
+    strict(name, &[Number], 1, GivesFlag, run)
+}
+
+static FUNCTIONS: &[Function] = &[
+    Function {
+        name: "format_type",
+        parameters: &[Number, Number],
+        least: 2,
+        gives: GivesText,
+        is_strict: false,
+        run: format_type,
+    },
+    strict("pg_get_userbyid", &[Number], 1, Of(CatalogType::Name), |context, arguments| {
+        let oid = arguments.number(0).unwrap_or_default();
+        let role = arguments.oid(0).and_then(|oid| role_name(&context.objects.catalog.view, RoleId(oid)));
+        Ok(role.unwrap_or_else(|| format!("unknown (OID={oid})")).into())
+    }),
+    strict("pg_encoding_to_char", &[Number], 1, Of(CatalogType::Name), |_, arguments| {
+        Ok(encoding(arguments.number(0).unwrap_or(-1)).into())
+    }),
+    strict("pg_char_to_encoding", &[Text], 1, Integer, |_, arguments| {
+        let name = arguments.text(0).unwrap_or_default().to_ascii_uppercase().replace('-', "");
+        Ok((0..=UTF8).rev().find(|number| encoding(*number) == name).unwrap_or(-1).into())
+    }),
+    strict("getdatabaseencoding", &[], 0, Of(CatalogType::Name), |_, _| Ok(encoding(UTF8).into())),
+    strict("pg_client_encoding", &[], 0, Of(CatalogType::Name), |context, _| {
+        Ok(context.environment.settings().text("client_encoding").into())
+    }),
+    // Expressions are stored as SQL texts, so the argument is returned unchanged.
+    strict("pg_get_expr", &[Text, Number, Flag], 2, GivesText, |_, arguments| Ok(arguments.text(0).into())),
+    strict("pg_get_constraintdef", &[Number, Flag], 1, GivesText, |context, arguments| {
+        let oid = arguments.oid(0);
+        Ok(oid.and_then(|oid| constraints::definition(&context.objects.catalog, oid)).into())
+    }),
+    strict("pg_get_indexdef", &[Number, Number, Flag], 1, GivesText, |context, arguments| {
+        let column = arguments.number(1).and_then(|column| usize::try_from(column).ok()).unwrap_or(0);
+        let oid = arguments.oid(0);
+        Ok(oid.and_then(|oid| constraints::index_definition(&context.objects.catalog, oid, column)).into())
+    }),
+    absent("pg_get_partkeydef", &[Number]),
+    absent("pg_get_partition_constraintdef", &[Number]),
+    absent("pg_get_ruledef", &[Number, Flag]),
+    strict("pg_get_serial_sequence", &[Text, Text], 2, GivesText, |context, arguments| {
+        let table = object(context, arguments, 0, CatalogType::Regclass)?;
+        let column = arguments.text(1).unwrap_or_default();
+        let found = table.map(|table| sequences::of_column(&context.objects.catalog, table, column)).transpose()?;
+        Ok(found.flatten().into())
+    }),
+    absent("pg_get_statisticsobjdef", &[Number]),
+    absent("pg_get_statisticsobjdef_columns", &[Number]),
+    absent("pg_get_triggerdef", &[Number, Flag]),
+    strict("pg_get_viewdef", &[Object, Flag], 1, GivesText, |context, arguments| {
+        let view = object(context, arguments, 0, CatalogType::Regclass)?;
+        Ok(view.and_then(|view| view_query(&context.objects.catalog, view)).into())
+    }),
+    absent("pg_get_functiondef", &[Number]),
+    absent("pg_get_function_sqlbody", &[Number]),
+    absent("col_description", &[Number, Number]),
+    absent("shobj_description", &[Number, Text]),
+    strict("obj_description", &[Number, Text], 1, GivesText, |_, arguments| {
+        let is_extension = arguments.oid(0) == Some(EXTENSION_OID);
+        Ok(is_extension.then_some(EXTENSION_ABOUT).into())
+    }),
+    strict("pg_get_function_arguments", &[Number], 1, GivesText, function_arguments),
+    strict("pg_get_function_identity_arguments", &[Number], 1, GivesText, function_arguments),
+    strict("pg_get_function_result", &[Number], 1, GivesText, |_, arguments| {
+        let result = |function: &FunctionRow| {
+            let name = type_name(function.result, None).unwrap_or_default();
+            if function.returns_set { format!("SETOF {name}") } else { name }
+        };
+        Ok(arguments.oid(0).and_then(function_by_oid).map(result).into())
+    }),
+    visible("pg_table_is_visible", |context, arguments| {
+        let relation = arguments.oid(0).and_then(|oid| context.objects.relation(oid));
+        Ok(relation.map(|relation| context.objects.is_visible(relation)).into())
+    }),
+    visible("pg_type_is_visible", |_, arguments| Ok(arguments.oid(0).and_then(type_row).map(|_| true).into())),
+    visible("pg_function_is_visible", |_, arguments| {
+        Ok(arguments.oid(0).and_then(function_by_oid).map(|_| true).into())
+    }),
+    // All objects of these kinds are PostgreSQL's own, and always visible.
+    visible("pg_collation_is_visible", |_, _| Ok(true.into())),
+    visible("pg_conversion_is_visible", |_, _| Ok(true.into())),
+    visible("pg_opclass_is_visible", |_, _| Ok(true.into())),
+    visible("pg_operator_is_visible", |_, _| Ok(true.into())),
+    visible("pg_opfamily_is_visible", |_, _| Ok(true.into())),
+    visible("pg_statistics_obj_is_visible", |_, _| Ok(true.into())),
+    visible("pg_ts_config_is_visible", |_, _| Ok(true.into())),
+    visible("pg_ts_dict_is_visible", |_, _| Ok(true.into())),
+    visible("pg_ts_parser_is_visible", |_, _| Ok(true.into())),
+    visible("pg_ts_template_is_visible", |_, _| Ok(true.into())),
+    strict("pg_relation_is_publishable", &[Object], 1, GivesFlag, |context, arguments| {
+        let oid = object(context, arguments, 0, CatalogType::Regclass)?;
+        Ok(oid.and_then(|oid| context.objects.relation(oid)).map(|relation| relation.is_table()).into())
+    }),
+    strict("acldefault", &[Text, Number], 2, Texts, default_privileges),
+    strict("pg_my_temp_schema", &[], 0, Of(CatalogType::Oid), |_, _| Ok(0.into())),
+    strict("pg_is_other_temp_schema", &[Number], 1, GivesFlag, |_, _| Ok(false.into())),
+    // There are only PostgreSQL's built-in tablespaces, which have no location.
+    strict("pg_tablespace_location", &[Number], 1, GivesText, |_, _| Ok("".into())),
+    strict("current_schema", &[], 0, Of(CatalogType::Name), |context, _| {
+        Ok(schemas(context, false).into_iter().next().into())
+    }),
+    strict("current_schemas", &[Flag], 1, Texts, |context, arguments| {
+        Ok(schemas(context, arguments.flag(0).unwrap_or(false)).into())
+    }),
+    strict("to_regclass", &[Text], 1, Of(CatalogType::Regclass), |context, arguments| {
+        found(context, arguments, CatalogType::Regclass)
+    }),
+    strict("to_regtype", &[Text], 1, Of(CatalogType::Regtype), |context, arguments| {
+        found(context, arguments, CatalogType::Regtype)
+    }),
+    strict("to_regproc", &[Text], 1, Of(CatalogType::Regproc), |context, arguments| {
+        found(context, arguments, CatalogType::Regproc)
+    }),
+    strict("to_regnamespace", &[Text], 1, Of(CatalogType::Regnamespace), |context, arguments| {
+        found(context, arguments, CatalogType::Regnamespace)
+    }),
+    strict("to_regrole", &[Text], 1, Of(CatalogType::Regrole), |context, arguments| {
+        found(context, arguments, CatalogType::Regrole)
+    }),
+];
+
+const UTF8: i64 = 6;
+
+/// The name of an encoding by PostgreSQL's number, up to the last one in use.
+fn encoding(number: i64) -> &'static str {
+    const NAMES: [&str; 7] = ["SQL_ASCII", "EUC_JP", "EUC_CN", "EUC_KR", "EUC_TW", "EUC_JIS_2004", "UTF8"];
+    usize::try_from(number).ok().and_then(|number| NAMES.get(number)).copied().unwrap_or_default()
+}
+
+/// The default privileges on a kind of object, for everybody and for its owner.
+fn default_privileges(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let (everybody, owner) = match arguments.text(0).unwrap_or_default() {
+        "c" => ("", ""),
+        "r" => ("", "arwdDxt"),
+        "s" => ("", "rwU"),
+        "d" => ("Tc", "CTc"),
+        "f" => ("X", "X"),
+        "l" | "T" => ("U", "U"),
+        "L" => ("", "rw"),
+        "n" => ("", "UC"),
+        "p" => ("", "sA"),
+        "t" => ("", "C"),
+        "F" | "S" => ("", "U"),
+        other => return Err(SqlError::new("XX000", format!("unrecognized object type abbreviation: {other}"))),
+    };
+    let role = arguments.oid(1).and_then(|oid| role_name(&context.objects.catalog.view, RoleId(oid)));
+    let role = role.unwrap_or_default();
+    let items = [("", everybody), (role.as_str(), owner)].into_iter().filter(|(_, privileges)| !privileges.is_empty());
+    Ok(items.map(|(to, privileges)| format!("{to}={privileges}/{role}")).collect::<Vec<_>>().into())
+}
+
+fn format_type(_context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let Some(oid) = arguments.number(0) else { return Ok(Value::Null) };
+    if oid == 0 {
+        return Ok("-".into());
+    }
+    let typmod = arguments.number(1).and_then(|typmod| i32::try_from(typmod).ok());
+    let name = u32::try_from(oid).ok().and_then(|oid| type_name(oid, typmod));
+    Ok(name.unwrap_or_else(|| "???".to_owned()).into())
+}
+
+fn function_arguments(_context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let list = |function: &FunctionRow| {
+        let argument = |(place, oid): (usize, &u32)| {
+            let type_name = type_name(*oid, None).unwrap_or_default();
+            function.argument_names.get(place).map_or(type_name.clone(), |name| format!("{name} {type_name}"))
+        };
+        function.arguments.iter().enumerate().map(argument).collect::<Vec<_>>().join(", ")
+    };
+    Ok(arguments.oid(0).and_then(function_by_oid).map(list).into())
+}
+
+/// The OID of an object that is given as OID or by name.
+pub(super) fn object(
+    context: &Context,
+    arguments: &Arguments,
+    place: usize,
+    catalog_type: CatalogType,
+) -> Result<Option<u32>, SqlError> {
+    match arguments.text(place) {
+        Some(name) => context.objects.find(catalog_type, name).map(Some),
+        None => Ok(arguments.oid(place)),
+    }
+}
+
+/// The OID of the object with this name. Returns NULL where a cast would fail.
+fn found(context: &Context, arguments: &Arguments, catalog_type: CatalogType) -> Result<Value, SqlError> {
+    let name = arguments.text(0).unwrap_or_default();
+    // A number is not accepted as a name here.
+    if name.trim().parse::<u32>().is_ok() {
+        return Ok(Value::Null);
+    }
+    match context.objects.find(catalog_type, name) {
+        Ok(oid) => Ok(oid.into()),
+        Err(error) if error.sqlstate == "42601" => Err(error),
+        Err(_) => Ok(Value::Null),
+    }
+}
+
+/// The schemas in which names without a schema are searched. Schemas that do not exist are left out.
+fn schemas(context: &Context, with_implicit: bool) -> Vec<String> {
+    let path = context.environment.settings().text("search_path").to_owned();
+    let named = path.split(',').map(|schema| schema.trim().trim_matches('"').to_owned());
+    let all = all_schemas(&context.objects.catalog);
+    let mut schemas: Vec<_> = named.filter(|schema| all.iter().any(|(_, known)| known == schema)).collect();
+    if with_implicit && !schemas.iter().any(|schema| schema == "pg_catalog") {
+        schemas.insert(0, "pg_catalog".to_owned());
+    }
+    schemas
+}

@@ -1,0 +1,123 @@
+//! Builds rows of the catalogs. A row names only some of its columns. The others are NULL, or an empty value if the
+//! column is NOT NULL.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, new_empty_array};
+use arrow::datatypes::DataType;
+use datafusion::common::{Result, ScalarValue};
+
+use super::definitions::{ColumnDefinition, Definition};
+
+#[derive(Clone, Debug, PartialEq)]
+pub(super) enum Value {
+    Null,
+    Flag(bool),
+    Number(i64),
+    Text(String),
+    Texts(Vec<String>),
+    Numbers(Vec<i64>),
+    /// Microseconds since 1970.
+    Time(i64),
+}
+
+/// The values of a row, with the names of their columns.
+pub(super) type Named = Vec<(&'static str, Value)>;
+
+impl From<bool> for Value {
+    fn from(flag: bool) -> Self {
+        Self::Flag(flag)
+    }
+}
+
+macro_rules! numbers {
+    ($($number:ty),*) => {
+        $(impl From<$number> for Value {
+            fn from(number: $number) -> Self {
+                Self::Number(number.into())
+            }
+        })*
+    };
+}
+numbers!(i16, i32, i64, u32);
+
+impl From<&str> for Value {
+    fn from(text: &str) -> Self {
+        Self::Text(text.to_owned())
+    }
+}
+
+impl From<String> for Value {
+    fn from(text: String) -> Self {
+        Self::Text(text)
+    }
+}
+
+impl From<Vec<String>> for Value {
+    fn from(texts: Vec<String>) -> Self {
+        Self::Texts(texts)
+    }
+}
+
+impl<T: Into<Self>> From<Option<T>> for Value {
+    fn from(value: Option<T>) -> Self {
+        value.map_or(Self::Null, Into::into)
+    }
+}
+
+impl Value {
+    /// The value as an element of an array of `data_type`.
+    pub(super) fn scalar(&self, data_type: &DataType) -> Result<ScalarValue> {
+        match (self, data_type) {
+            (Self::Null, _) => ScalarValue::try_from(data_type),
+            (Self::Flag(flag), _) => Ok(ScalarValue::Boolean(Some(*flag))),
+            (Self::Number(number), _) => ScalarValue::Int64(Some(*number)).cast_to(data_type),
+            (Self::Text(text), _) => Ok(ScalarValue::Utf8(Some(text.clone()))),
+            (Self::Texts(texts), _) => {
+                Ok(list(texts.iter().map(|text| ScalarValue::Utf8(Some(text.clone()))), &DataType::Utf8))
+            }
+            (Self::Numbers(numbers), DataType::List(item)) => {
+                let numbers = numbers.iter().map(|number| ScalarValue::Int64(Some(*number)).cast_to(item.data_type()));
+                Ok(list(numbers.collect::<Result<Vec<_>>>()?.into_iter(), item.data_type()))
+            }
+            (Self::Numbers(_), _) => ScalarValue::try_from(data_type),
+            (Self::Time(us), _) => ScalarValue::TimestampMicrosecond(Some(*us), None).cast_to(data_type),
+        }
+    }
+}
+
+fn list(values: impl Iterator<Item = ScalarValue>, element: &DataType) -> ScalarValue {
+    ScalarValue::List(ScalarValue::new_list_nullable(&values.collect::<Vec<_>>(), element))
+}
+
+/// The value of a column that a row does not name: NULL, or an empty value if the column is NOT NULL.
+fn nothing(column: &ColumnDefinition) -> Value {
+    if !column.not_null {
+        return Value::Null;
+    }
+    match column.column_type.arrow() {
+        DataType::Boolean => Value::Flag(false),
+        DataType::Utf8 => Value::Text(String::new()),
+        DataType::List(_) => Value::Numbers(Vec::new()),
+        _ => Value::Number(0),
+    }
+}
+
+/// Converts rows to a batch with all columns of the relation.
+pub(super) fn batch(definition: &Definition, rows: &[Named]) -> Result<RecordBatch> {
+    debug_assert!(rows.iter().flatten().all(|(name, _)| definition.columns.iter().any(|column| column.name == *name)));
+    let column = |column: &ColumnDefinition| -> Result<ArrayRef> {
+        let data_type = column.column_type.arrow();
+        if rows.is_empty() {
+            return Ok(new_empty_array(&data_type));
+        }
+        let otherwise = nothing(column).scalar(&data_type)?;
+        let value = |row: &Named| match row.iter().find(|(name, _)| *name == column.name) {
+            Some((_, value)) => value.scalar(&data_type),
+            None => Ok(otherwise.clone()),
+        };
+        ScalarValue::iter_to_array(rows.iter().map(value).collect::<Result<Vec<_>>>()?)
+    };
+    let columns = definition.columns.iter().map(column).collect::<Result<_>>()?;
+    Ok(RecordBatch::try_new(Arc::clone(&definition.arrow), columns)?)
+}

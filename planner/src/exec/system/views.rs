@@ -1,0 +1,119 @@
+//! Rows of the views in `pg_catalog`.
+
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use meridian_proto::object::ObjectKind;
+use meridian_proto::role::DATABASE_OID;
+
+use super::catalogs::{EXTENSION, EXTENSION_VERSION};
+use super::relations::{RelationKind, RelationRow, built_in, of_statement};
+use super::values::{Named, Value};
+use crate::activity::Client;
+use crate::exec::catalog::StatementCatalog;
+use crate::settings::Settings;
+use crate::settings::listing::Listed;
+
+pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
+    let all = || built_in().iter().cloned().chain(of_statement(catalog));
+    let is_table = |relation: &RelationRow| relation.kind == RelationKind::Table;
+    Some(match view {
+        "pg_tables" => all().filter(is_table).map(|table| described(&table, "table")).collect(),
+        "pg_views" => all().filter(RelationRow::is_view).map(|view| view_row(catalog, &view)).collect(),
+        "pg_stat_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
+        "pg_stat_user_tables" | "pg_statio_user_tables" => {
+            of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
+        }
+        "pg_stat_activity" => catalog.activity.clients().iter().map(|client| activity(catalog, client)).collect(),
+        "pg_settings" => catalog.settings().listed().into_iter().map(setting).collect(),
+        "pg_available_extensions" => vec![vec![
+            ("name", EXTENSION.into()),
+            ("default_version", EXTENSION_VERSION.into()),
+            ("installed_version", EXTENSION_VERSION.into()),
+        ]],
+        _ => return None,
+    })
+}
+
+fn view_row(catalog: &StatementCatalog, view: &RelationRow) -> Named {
+    let mut row = described(view, "view");
+    row.push(("definition", view_query(catalog, view.oid).into()));
+    row
+}
+
+/// The query of a view that a user made.
+pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String> {
+    let objects = catalog.objects();
+    let ObjectKind::View(view) = &objects.iter().find(|object| object.oid == oid)?.kind else { return None };
+    Some(format!(" {};", view.query))
+}
+
+/// `kind` begins the names of the columns.
+fn described(relation: &RelationRow, kind: &str) -> Named {
+    let [name, owner] = if kind == "table" { ["tablename", "tableowner"] } else { ["viewname", "viewowner"] };
+    let mut row = vec![
+        ("schemaname", relation.schema.as_str().into()),
+        (name, relation.name.as_str().into()),
+        (owner, relation.owner_name.as_str().into()),
+    ];
+    if kind == "table" {
+        row.push(("hasindexes", relation.has_indexes.into()));
+    }
+    row
+}
+
+/// A row of a statistics view. It has no figures, since only data nodes count.
+fn counted(table: &RelationRow) -> Named {
+    vec![
+        ("relid", table.oid.into()),
+        ("schemaname", table.schema.as_str().into()),
+        ("relname", table.name.as_str().into()),
+    ]
+}
+
+fn activity(catalog: &StatementCatalog, (pid, client): &(i32, Arc<Client>)) -> Named {
+    let doing = client.doing();
+    let time = |us: i64| if us == 0 { Value::Null } else { Value::Time(us) };
+    let application = lock(&client.settings).text("application_name").to_owned();
+    vec![
+        ("datid", DATABASE_OID.into()),
+        ("datname", catalog.database.as_str().into()),
+        ("pid", (*pid).into()),
+        ("usesysid", catalog.view.role_by_name(&client.user).map(|role| role.id.0).into()),
+        ("usename", client.user.as_str().into()),
+        ("application_name", application.into()),
+        ("client_addr", client.address.map(|address| address.ip().to_string()).into()),
+        ("client_port", client.address.map(|address| i32::from(address.port())).into()),
+        ("backend_start", time(client.connected_us)),
+        ("xact_start", doing.transaction_us.map_or(Value::Null, time)),
+        ("query_start", time(doing.query_us)),
+        ("state_change", time(doing.changed_us)),
+        ("state", Some(doing.state).filter(|state| !state.is_empty()).into()),
+        ("query", doing.query.into()),
+        ("backend_type", "client backend".into()),
+    ]
+}
+
+fn lock(settings: &Mutex<Settings>) -> MutexGuard<'_, Settings> {
+    settings.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+fn setting(setting: Listed) -> Named {
+    let limits = setting.limits.map(|(min, max)| (Value::Text(min), Value::Text(max)));
+    let (min, max) = limits.unwrap_or((Value::Null, Value::Null));
+    vec![
+        ("name", setting.name.into()),
+        ("setting", setting.value.into()),
+        ("unit", setting.unit.into()),
+        ("category", "Meridian".into()),
+        ("short_desc", setting.about.into()),
+        ("context", setting.context.into()),
+        ("vartype", setting.kind.into()),
+        ("source", setting.source.into()),
+        ("min_val", min),
+        ("max_val", max),
+        ("enumvals", setting.words.map(|words| words.iter().map(|word| (*word).to_owned()).collect::<Vec<_>>()).into()),
+        ("boot_val", setting.default.into()),
+        ("reset_val", setting.at_start.into()),
+        ("pending_restart", false.into()),
+    ]
+}

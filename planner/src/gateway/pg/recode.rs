@@ -1,0 +1,136 @@
+//! Converts messages for clients whose encoding is not UTF-8. Messages are created in UTF-8, and converted before they
+//! are sent. Rows and COPY data are converted by the modules that create them, since only those know which fields are
+//! texts.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use meridian_pgtypes::{Encoding, ValueError};
+use meridian_proto::SqlType;
+
+use super::backend::{begin_message, end_message};
+use super::frontend::HEAD_BYTES;
+
+/// Size of a column's data after its name in a RowDescription: two identifiers, two numbers, a modifier and a format.
+const COLUMN_BYTES: usize = 18;
+
+/// Converts the texts of all messages from `start` on. The output must end with a complete message.
+pub fn recode(output: &mut BytesMut, start: usize, encoding: Encoding) {
+    if encoding.is_utf8() || output[start..].is_ascii() {
+        return;
+    }
+    let messages = output.split_off(start).freeze();
+    let mut rest = &messages[..];
+    while let Some((message, next)) = split_message(rest) {
+        rest = next;
+        match message[0] {
+            // Their fields are strings. Field codes and zero bytes are ASCII, so the whole body can be converted at
+            // once.
+            b'E' | b'N' | b'S' | b'C' => {
+                let place = begin_message(output, message[0]);
+                output.put_slice(&encoding.encode_lossy(&String::from_utf8_lossy(&message[HEAD_BYTES..])));
+                end_message(output, place);
+            }
+            b'T' => recode_columns(message, encoding, output),
+            _ => output.put_slice(message),
+        }
+    }
+    output.put_slice(rest);
+}
+
+fn split_message(output: &[u8]) -> Option<(&[u8], &[u8])> {
+    let length = output.get(1..HEAD_BYTES)?.first_chunk::<4>()?;
+    output.split_at_checked(u32::from_be_bytes(*length) as usize + 1)
+}
+
+/// Converts the column names of a RowDescription.
+fn recode_columns(message: &[u8], encoding: Encoding, output: &mut BytesMut) {
+    let place = begin_message(output, b'T');
+    let (count, mut rest) = message[HEAD_BYTES..].split_at(2);
+    output.put_slice(count);
+    while let Some(end) = memchr::memchr(0, rest) {
+        let (name, column) = rest.split_at(end);
+        output.put_slice(&encoding.encode_lossy(&String::from_utf8_lossy(name)));
+        let (column, next) = column.split_at((COLUMN_BYTES + 1).min(column.len()));
+        output.put_slice(column);
+        rest = next;
+    }
+    end_message(output, place);
+}
+
+/// Whether a column's values are sent as text. Text types have the same representation in the binary format.
+pub fn is_text(sql_type: &SqlType, is_binary: bool) -> bool {
+    !is_binary || matches!(sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Char(_))
+}
+
+/// Converts the DataRow at the end of the output. `texts` tells for each column whether it is a text.
+pub fn recode_row(output: &mut BytesMut, start: usize, texts: &[bool], encoding: Encoding) -> Result<(), ValueError> {
+    let message = output.split_off(start).freeze();
+    let place = begin_message(output, b'D');
+    output.put_slice(&message[HEAD_BYTES..HEAD_BYTES + 2]);
+    let mut rest = message.slice(HEAD_BYTES + 2..);
+    for is_text in texts {
+        let Some(length) = rest.first_chunk::<4>().map(|length| i32::from_be_bytes(*length)) else { break };
+        let field = usize::try_from(length).ok().map(|length| rest.slice(4..4 + length));
+        rest = rest.slice(4 + field.as_ref().map_or(0, Bytes::len)..);
+        match field {
+            Some(text) if *is_text => {
+                let text = String::from_utf8_lossy(&text);
+                let text = encoding.encode(&text)?;
+                output.put_u32(u32::try_from(text.len()).unwrap_or(u32::MAX));
+                output.put_slice(&text);
+            }
+            Some(field) => {
+                output.put_i32(length);
+                output.put_slice(&field);
+            }
+            None => output.put_i32(length),
+        }
+    }
+    end_message(output, place);
+    Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::backend;
+    use super::*;
+    use crate::error::SqlError;
+    use crate::outcome::OutputColumn;
+
+    #[test]
+    fn messages_are_rewritten_whole() {
+        let refused = SqlError::new("22P02", "für \u{1f980}");
+        let column = OutputColumn {
+            name: "größe".to_owned(),
+            sql_type: SqlType::Int4,
+            catalog_type: None,
+            typmod: -1,
+            table_oid: 0,
+            attnum: 0,
+        };
+        let mut output = BytesMut::from(&b"before"[..]);
+        backend::error(&mut output, backend::Severity::Error, &refused);
+        backend::row_description(&mut output, std::slice::from_ref(&column), &[false]);
+        backend::command_complete(&mut output, "SELECT 1");
+        recode(&mut output, 6, Encoding::Latin1);
+        let mut expected = BytesMut::from(&b"before"[..]);
+        let body = b"SERROR\0VERROR\0C22P02\0Mf\xfcr ?\0\0";
+        let place = begin_message(&mut expected, b'E');
+        expected.put_slice(body);
+        end_message(&mut expected, place);
+        let place = begin_message(&mut expected, b'T');
+        expected.put_slice(b"\0\x01gr\xf6\xdfe\0\0\0\0\0\0\0\0\0\0\x17\0\x04\xff\xff\xff\xff\0\0");
+        end_message(&mut expected, place);
+        backend::command_complete(&mut expected, "SELECT 1");
+        assert_eq!(output, expected);
+    }
+
+    #[test]
+    fn fields_of_a_row_are_rewritten_where_they_are_texts() {
+        let mut output = BytesMut::new();
+        let place = begin_message(&mut output, b'D');
+        output.put_slice(b"\0\x03\0\0\0\x02\xc3\xbc\xff\xff\xff\xff\0\0\0\x02\xc3\xbc");
+        end_message(&mut output, place);
+        recode_row(&mut output, 0, &[true, true, false], Encoding::Win1252).unwrap();
+        assert_eq!(&output[HEAD_BYTES..], b"\0\x03\0\0\0\x01\xfc\xff\xff\xff\xff\0\0\0\x02\xc3\xbc");
+    }
+}

@@ -1,0 +1,114 @@
+//! Answers clients that connect before the node serves SQL. Each gets the error 57P03 with the reason for the wait, as
+//! from a PostgreSQL server that starts. Otherwise clients would hang until the node is ready, which may never happen.
+
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use tokio::net::{TcpListener, TcpStream};
+use tokio::task::{JoinHandle, JoinSet};
+use tokio::time::{sleep, timeout};
+use tokio_util::sync::{CancellationToken, DropGuard};
+
+use super::budget::Budget;
+use super::failure::Ended;
+use super::startup::{Opening, negotiate};
+use super::wire::Wire;
+use super::{ACCEPT_PAUSE, farewell};
+use crate::error::SqlError;
+use crate::gateway::counters::Counters;
+
+/// Number of clients that are answered at the same time. Further ones wait in the kernel.
+const CLIENTS_MAX: usize = 64;
+/// Maximum time for a client to send its first request.
+const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Answers clients until the gateway takes over the listener.
+pub struct WaitingRoom {
+    closing: DropGuard,
+    answering: JoinHandle<TcpListener>,
+}
+
+impl WaitingRoom {
+    /// `reason` returns what the node is waiting for. Must be called within a tokio runtime.
+    #[must_use]
+    pub fn open(listener: TcpListener, reason: impl Fn() -> String + Send + Sync + 'static) -> Self {
+        let closing = CancellationToken::new();
+        let answering = tokio::spawn(answer_all(listener, Arc::new(reason), closing.clone()));
+        Self { closing: closing.drop_guard(), answering }
+    }
+
+    /// Returns the listener. Clients that were not accepted yet stay in its queue.
+    ///
+    /// # Errors
+    /// If the task that answered clients has failed.
+    pub async fn close(self) -> io::Result<TcpListener> {
+        drop(self.closing);
+        self.answering.await.map_err(io::Error::other)
+    }
+}
+
+async fn answer_all<R>(listener: TcpListener, reason: Arc<R>, closing: CancellationToken) -> TcpListener
+where
+    R: Fn() -> String + Send + Sync + 'static,
+{
+    let mut clients = JoinSet::new();
+    loop {
+        tokio::select! {
+            biased;
+            () = closing.cancelled() => break,
+            Some(_) = clients.join_next(), if !clients.is_empty() => {}
+            accepted = listener.accept(), if clients.len() < CLIENTS_MAX => match accepted {
+                Ok((client, _)) => {
+                    let reason = Arc::clone(&reason);
+                    clients.spawn(async move { answer(client, &*reason).await });
+                }
+                Err(_) => sleep(ACCEPT_PAUSE).await,
+            },
+        }
+    }
+    // These clients are already refused, and need no gateway to receive the rest of their answer.
+    clients.detach_all();
+    listener
+}
+
+async fn answer(client: TcpStream, reason: impl Fn() -> String) {
+    let mut wire = Wire::new(client, Arc::new(Counters::default()), Arc::new(Budget::new(0)));
+    let refusal = match timeout(CLIENT_TIMEOUT, negotiate(&mut wire, None)).await {
+        Ok(Ok(Opening::Startup(_))) => starting_up().with_detail(reason()),
+        Ok(Err(Ended::Fatal(error))) => error,
+        Ok(Ok(Opening::Cancel { .. }) | Err(Ended::Closed)) | Err(_) => return,
+    };
+    farewell(&mut wire, &refusal).await;
+}
+
+fn starting_up() -> SqlError {
+    SqlError::new("57P03", "the database system is starting up")
+}
+
+#[cfg(test)]
+mod tests {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+    use super::*;
+
+    #[tokio::test]
+    async fn a_client_hears_at_once_what_the_node_waits_for_and_later_ones_are_left_to_the_gateway() {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let address = listener.local_addr().unwrap();
+        let room = WaitingRoom::open(listener, || "waiting for a cluster".to_owned());
+        let body = b"\0\x03\0\0user\0meridian\0\0";
+        let mut client = TcpStream::connect(address).await.unwrap();
+        client.write_all(&(body.len() as u32 + 4).to_be_bytes()).await.unwrap();
+        client.write_all(body).await.unwrap();
+        let mut answer = Vec::new();
+        client.read_to_end(&mut answer).await.unwrap();
+        let answer = String::from_utf8_lossy(&answer);
+        assert!(answer.starts_with('E') && answer.contains("SFATAL\0") && answer.contains("C57P03\0"), "{answer}");
+        assert!(answer.contains("Dwaiting for a cluster\0"), "{answer}");
+
+        let listener = room.close().await.unwrap();
+        let _late = TcpStream::connect(address).await.unwrap();
+        listener.accept().await.unwrap();
+    }
+}

@@ -1,0 +1,103 @@
+//! Finds subqueries that DataFusion turns into joins itself, with right results: those that name outer columns only in
+//! WHERE.
+
+use datafusion::common::{JoinType, Result};
+use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projection};
+
+use super::scope::{has_subquery, outer_columns, subquery_of};
+
+/// Whether an expression's own subquery can be left to DataFusion. True for expressions without a subquery.
+pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
+    let Some(subquery) = subquery_of(expr) else { return Ok(true) };
+    if outer_columns(&subquery.subquery)?.is_empty() {
+        // DataFusion refuses some subqueries that are compared with constants.
+        return Ok(!matches!(expr, Expr::InSubquery(found) if has_constant(&found.expr)));
+    }
+    match expr {
+        Expr::ScalarSubquery(_) => is_plain_aggregate(&subquery.subquery),
+        Expr::Exists(_) | Expr::InSubquery(_) => is_plain(&subquery.subquery, Conditions::Any),
+        _ => Ok(false),
+    }
+}
+
+/// Whether an expression, or a part of a row of values, is constant.
+fn has_constant(expr: &Expr) -> bool {
+    let is_constant = |expr: &Expr| !expr.any_column_refs() && !has_subquery(expr);
+    match expr {
+        Expr::ScalarFunction(row) if row.func.name() == "struct" => row.args.iter().any(is_constant),
+        expr => is_constant(expr),
+    }
+}
+
+/// Conditions in which a subquery may name outer columns.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Conditions {
+    Any,
+    /// Only `inner = outer`, so that rows can be grouped by the inner side.
+    Equalities,
+}
+
+pub(super) fn is_plain(plan: &LogicalPlan, conditions: Conditions) -> Result<bool> {
+    if outer_columns(plan)?.is_empty() {
+        return Ok(true);
+    }
+    match plan {
+        LogicalPlan::Filter(filter) => {
+            let mut terms = split_conjunction(&filter.predicate).into_iter();
+            let fits = |term: &Expr| !has_subquery(term) && (conditions == Conditions::Any || is_equality(term));
+            Ok(terms.all(fits) && is_plain(&filter.input, conditions)?)
+        }
+        LogicalPlan::Projection(projection) => {
+            let names_outer = |expr: &Expr| expr.contains_outer() || has_subquery(expr);
+            Ok(!projection.expr.iter().any(names_outer)
+                && !hides_columns(projection)
+                && is_plain(&projection.input, conditions)?)
+        }
+        LogicalPlan::SubqueryAlias(alias) => is_plain(&alias.input, conditions),
+        LogicalPlan::Subquery(subquery) => is_plain(&subquery.subquery, conditions),
+        LogicalPlan::Join(join) if join.join_type == JoinType::Inner => {
+            let names_outer = join.filter.as_ref().is_some_and(|expr| expr.contains_outer() || has_subquery(expr));
+            let is_lateral =
+                outer_columns(&join.right)?.iter().any(|(column, _)| join.left.schema().has_column(column));
+            Ok(!names_outer && !is_lateral && is_plain(&join.left, conditions)? && is_plain(&join.right, conditions)?)
+        }
+        _ => Ok(false),
+    }
+}
+
+/// Whether an output column has the name of another input column. DataFusion adds the columns of conditions to the
+/// output, which would then have two columns of one name.
+fn hides_columns(projection: &Projection) -> bool {
+    projection.expr.iter().any(|expr| match expr {
+        Expr::Column(_) => false,
+        expr => projection.input.schema().has_column_with_unqualified_name(&expr.schema_name().to_string()),
+    })
+}
+
+/// Whether a plan is a single row of aggregates over a plain subquery.
+fn is_plain_aggregate(plan: &LogicalPlan) -> Result<bool> {
+    let names_outer = |expr: &Expr| expr.contains_outer() || has_subquery(expr);
+    match plan {
+        LogicalPlan::Projection(projection) if !projection.expr.iter().any(names_outer) => {
+            is_plain_aggregate(&projection.input)
+        }
+        LogicalPlan::SubqueryAlias(alias) => is_plain_aggregate(&alias.input),
+        LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty() => {
+            let names_outer = aggregate.aggr_expr.iter().any(names_outer);
+            Ok(!names_outer && is_plain(&aggregate.input, Conditions::Equalities)?)
+        }
+        _ => Ok(false),
+    }
+}
+
+/// Whether a condition names no outer column, or equates an inner expression with an outer one.
+fn is_equality(term: &Expr) -> bool {
+    if !term.contains_outer() {
+        return true;
+    }
+    let Expr::BinaryExpr(BinaryExpr { left, op: Operator::Eq, right }) = term else { return false };
+    let is_outer = |expr: &Expr| expr.contains_outer() && !expr.any_column_refs();
+    let is_inner = |expr: &Expr| !expr.contains_outer() && expr.any_column_refs();
+    is_outer(left) && is_inner(right) || is_inner(left) && is_outer(right)
+}

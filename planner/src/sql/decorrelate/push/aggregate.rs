@@ -1,0 +1,86 @@
+//! Aggregates and window functions within each set of keys.
+
+use std::sync::Arc;
+
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::{Column, JoinType, Result};
+use datafusion::logical_expr::expr::AggregateFunction;
+use datafusion::logical_expr::{Aggregate, Expr, LogicalPlan, LogicalPlanBuilder, Window, lit};
+
+use super::{Domain, Pushed, columns_of, key_columns, select, unsupported};
+
+impl Domain<'_> {
+    pub(super) fn aggregate(&self, aggregate: &Aggregate) -> Result<Pushed> {
+        if aggregate.group_expr.is_empty() {
+            return self.one_row(aggregate);
+        }
+        if aggregate.group_expr.iter().any(|expr| matches!(expr, Expr::GroupingSet(_))) {
+            return Err(unsupported("grouping sets"));
+        }
+        let schema = aggregate.input.schema();
+        let Pushed { plan: input, keys } = self.push(&aggregate.input)?;
+        let groups = self.all_resolved(&aggregate.group_expr, &keys, schema)?;
+        let aggregates = self.all_resolved(&aggregate.aggr_expr, &keys, schema)?;
+        let groups = key_columns(&keys).chain(groups).collect();
+        let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(input), groups, aggregates)?);
+        let columns = columns_of(plan.schema()).into_iter().skip(keys.len()).collect();
+        select(plan, columns, &aggregate.schema, keys)
+    }
+
+    /// An aggregate without GROUP BY returns a row even for an empty input. So every set of keys is joined to its rows.
+    /// Keys without rows get one marked row, which all aggregates ignore.
+    fn one_row(&self, aggregate: &Aggregate) -> Result<Pushed> {
+        let input = self.push(&aggregate.input)?;
+        let mark = self.rows.names.next("row");
+        let columns = columns_of(input.plan.schema()).into_iter().chain([lit(true).alias(&mark)]);
+        let rows = LogicalPlanBuilder::from(input.plan).project(columns)?.build()?;
+        let Pushed { plan: all, keys } = self.keys()?;
+        let matches = self.matches(&keys, &input.keys);
+        let joined = LogicalPlanBuilder::from(all).join_on(rows, JoinType::Left, matches)?.build()?;
+        let is_row = Expr::Column(Column::new_unqualified(mark)).is_not_null();
+        let aggregates = self.all_resolved(&aggregate.aggr_expr, &keys, aggregate.input.schema())?;
+        let aggregates = aggregates.into_iter().map(|expr| only_of(expr, &is_row)).collect::<Result<Vec<_>>>()?;
+        let groups = key_columns(&keys).collect();
+        let plan = LogicalPlan::Aggregate(Aggregate::try_new(Arc::new(joined), groups, aggregates)?);
+        let columns = columns_of(plan.schema()).into_iter().skip(keys.len()).collect();
+        select(plan, columns, &aggregate.schema, keys)
+    }
+
+    pub(super) fn window(&self, window: &Window) -> Result<Pushed> {
+        let schema = window.input.schema();
+        let Pushed { plan: input, keys } = self.push(&window.input)?;
+        let within_keys = |expr: Expr| {
+            expr.transform_up(|expr| match expr {
+                Expr::WindowFunction(mut function) => {
+                    function.params.partition_by.extend(key_columns(&keys));
+                    Ok(Transformed::yes(Expr::WindowFunction(function)))
+                }
+                expr => Ok(Transformed::no(expr)),
+            })
+            .data()
+        };
+        let exprs = self.all_resolved(&window.window_expr, &keys, schema)?;
+        let exprs = exprs.into_iter().map(within_keys).collect::<Result<Vec<_>>>()?;
+        let plan = LogicalPlan::Window(Window::try_new(exprs, Arc::new(input))?);
+        let mut columns = columns_of(plan.schema());
+        let width = schema.fields().len();
+        columns.drain(width..width + keys.len());
+        select(plan, columns, &window.schema, keys)
+    }
+}
+
+/// Adds a condition to the FILTER of an aggregate.
+fn only_of(expr: Expr, condition: &Expr) -> Result<Expr> {
+    let filtered = expr.transform_up(|expr| match expr {
+        Expr::AggregateFunction(AggregateFunction { func, mut params }) => {
+            let filter = match params.filter.take() {
+                Some(filter) => condition.clone().and(*filter),
+                None => condition.clone(),
+            };
+            params.filter = Some(Box::new(filter));
+            Ok(Transformed::yes(Expr::AggregateFunction(AggregateFunction { func, params })))
+        }
+        expr => Ok(Transformed::no(expr)),
+    });
+    filtered.data()
+}

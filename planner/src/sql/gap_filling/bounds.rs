@@ -1,0 +1,120 @@
+//! Finds the bounds of a column in the conditions of a query.
+
+use arrow::datatypes::DataType;
+use datafusion::common::{Column, DFSchema, JoinType};
+use datafusion::logical_expr::utils::split_conjunction;
+use datafusion::logical_expr::{BinaryExpr, Distinct, Expr, LogicalPlan, Operator};
+
+use super::names_columns;
+
+/// Values that a column is compared with. Of several, the narrowest counts.
+#[derive(Default)]
+pub(super) struct Bounds {
+    /// Each value with whether the bound is one unit of time after it.
+    pub starts: Vec<(Expr, bool)>,
+    pub finishes: Vec<(Expr, bool)>,
+}
+
+impl Bounds {
+    /// The bounds of a column of `plan`, from conditions that all its rows fulfil.
+    pub(super) fn find(column: &Column, plan: &LogicalPlan) -> Self {
+        let mut bounds = Self::default();
+        bounds.descend(column, plan);
+        bounds
+    }
+
+    fn descend(&mut self, column: &Column, plan: &LogicalPlan) {
+        match plan {
+            LogicalPlan::Filter(filter) => {
+                self.conditions(column, &filter.predicate);
+                self.descend(column, &filter.input);
+            }
+            LogicalPlan::SubqueryAlias(alias) => {
+                let place = alias.schema.maybe_index_of_column(column);
+                if let Some(place) = place {
+                    self.descend(&Column::from(alias.input.schema().qualified_field(place)), &alias.input);
+                }
+            }
+            LogicalPlan::Projection(projection) => {
+                let place = projection.schema.maybe_index_of_column(column);
+                if let Some(Expr::Column(inner)) = place.map(|place| without_alias(&projection.expr[place])) {
+                    self.descend(inner, &projection.input);
+                }
+            }
+            LogicalPlan::Sort(sort) => self.descend(column, &sort.input),
+            LogicalPlan::Limit(limit) => self.descend(column, &limit.input),
+            LogicalPlan::Distinct(Distinct::All(input)) => self.descend(column, input),
+            LogicalPlan::Subquery(subquery) => self.descend(column, &subquery.subquery),
+            LogicalPlan::Join(join) => {
+                if let (JoinType::Inner, Some(filter)) = (join.join_type, &join.filter) {
+                    self.conditions(column, filter);
+                }
+                let is_in = |schema: &DFSchema| schema.maybe_index_of_column(column).is_some();
+                // The other side of an outer join may be NULL, whatever its conditions are.
+                match join.join_type {
+                    JoinType::Inner | JoinType::Left if is_in(join.left.schema()) => self.descend(column, &join.left),
+                    JoinType::Inner | JoinType::Right if is_in(join.right.schema()) => {
+                        self.descend(column, &join.right);
+                    }
+                    _ => {}
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn conditions(&mut self, column: &Column, predicate: &Expr) {
+        for term in split_conjunction(predicate) {
+            match term {
+                Expr::BinaryExpr(BinaryExpr { left, op, right }) => {
+                    if is_column(left, column) {
+                        self.compared(*op, right);
+                    } else if is_column(right, column)
+                        && let Some(op) = op.swap()
+                    {
+                        self.compared(op, left);
+                    }
+                }
+                Expr::Between(between) if !between.negated && is_column(&between.expr, column) => {
+                    self.compared(Operator::GtEq, &between.low);
+                    self.compared(Operator::LtEq, &between.high);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn compared(&mut self, op: Operator, value: &Expr) {
+        if names_columns(value) || value.is_volatile() {
+            return;
+        }
+        match op {
+            Operator::GtEq => self.starts.push((value.clone(), false)),
+            Operator::Gt => self.starts.push((value.clone(), true)),
+            Operator::Lt => self.finishes.push((value.clone(), false)),
+            Operator::LtEq => self.finishes.push((value.clone(), true)),
+            _ => {}
+        }
+    }
+}
+
+/// Whether an expression is the column, possibly converted for the comparison.
+fn is_column(expr: &Expr, column: &Column) -> bool {
+    matches!(without_cast(expr), Expr::Column(found) if found == column)
+}
+
+fn without_alias(expr: &Expr) -> &Expr {
+    match expr {
+        Expr::Alias(alias) => without_alias(&alias.expr),
+        expr => expr,
+    }
+}
+
+/// The expression below casts between integers or between times, which keep the order of values.
+pub(super) fn without_cast(expr: &Expr) -> &Expr {
+    let keeps_order = |to: &DataType| to.is_integer() || matches!(to, DataType::Timestamp(..) | DataType::Date32);
+    match expr {
+        Expr::Cast(cast) if keeps_order(cast.field.data_type()) => without_cast(&cast.expr),
+        expr => expr,
+    }
+}

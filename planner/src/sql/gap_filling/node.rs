@@ -1,0 +1,139 @@
+//! The operator that fills gaps, in a logical plan.
+
+use std::cmp::Ordering;
+use std::fmt;
+use std::sync::Arc;
+
+use datafusion::common::{DFSchema, DFSchemaRef, Result, TableReference, internal_err};
+use datafusion::logical_expr::{Expr, LogicalPlan, UserDefinedLogicalNodeCore};
+
+/// Adds a row for each bucket that a group does not have.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct GapFill {
+    /// The rows of an aggregate, followed by what the filled columns need.
+    rows: Arc<LogicalPlan>,
+    /// One row with the bounds, and with values that are the same for all groups.
+    settings: Arc<LogicalPlan>,
+    pub filling: Arc<Filling>,
+    schema: DFSchemaRef,
+}
+
+/// Roles of the columns in gap filling. All numbers are places of columns.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Filling {
+    /// Number of the aggregate's columns. They come first, in the rows and in the output.
+    pub columns: usize,
+    /// The column of the buckets.
+    pub time: usize,
+    /// Columns that have one value in a group.
+    pub groups: Vec<usize>,
+    /// Columns by which groups are told apart.
+    pub keys: Vec<usize>,
+    /// Columns of the output after those of the aggregate.
+    pub filled: Vec<Filled>,
+    /// Whether the settings have a time zone after the width.
+    pub has_zone: bool,
+    pub starts: Vec<Bound>,
+    pub finishes: Vec<Bound>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Filled {
+    /// `locf`: the value of the row before.
+    Last { value: usize, before: Option<Lookup>, null_is_missing: bool },
+    /// `interpolate`: a value on the line between the rows around the gap.
+    Line { value: usize, before: Option<Lookup>, after: Option<Lookup> },
+}
+
+impl Filled {
+    pub(crate) fn value(&self) -> usize {
+        match self {
+            Self::Last { value, .. } | Self::Line { value, .. } => *value,
+        }
+    }
+}
+
+/// Where a value from outside of the range is found.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Lookup {
+    /// A column of the rows, since it depends on the group.
+    Row(usize),
+    Setting(usize),
+}
+
+/// A bound of the range, from an argument or a condition.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) struct Bound {
+    pub setting: usize,
+    /// Whether the range begins, or ends, one unit of time after the value.
+    pub is_after: bool,
+}
+
+impl GapFill {
+    /// `names` are those of the filled columns.
+    pub(super) fn try_new(
+        rows: LogicalPlan,
+        settings: LogicalPlan,
+        filling: Filling,
+        names: &[String],
+    ) -> Result<Self> {
+        let own =
+            rows.schema().iter().take(filling.columns).map(|(qualifier, field)| (qualifier.cloned(), field.name()));
+        let names: Vec<_> = own.chain(names.iter().map(|name| (None, name))).collect();
+        let schema = Arc::new(schema_of(rows.schema(), &filling, &names)?);
+        Ok(Self { rows: Arc::new(rows), settings: Arc::new(settings), filling: Arc::new(filling), schema })
+    }
+
+    pub(crate) fn output(&self) -> &DFSchemaRef {
+        &self.schema
+    }
+}
+
+fn schema_of(rows: &DFSchema, filling: &Filling, names: &[(Option<TableReference>, &String)]) -> Result<DFSchema> {
+    let sources = (0..filling.columns).chain(filling.filled.iter().map(Filled::value));
+    let field = |(source, (qualifier, name)): (usize, &(Option<TableReference>, &String))| {
+        // Every column but the keys is NULL in some gap. Counts are not null below.
+        let field = rows.field(source).as_ref().clone().with_name(*name).with_nullable(true);
+        (qualifier.clone(), Arc::new(field))
+    };
+    DFSchema::new_with_metadata(sources.zip(names).map(field).collect(), rows.metadata().clone())
+}
+
+// Plans are sorted by DataFusion only to compare them. This operator has no order.
+impl PartialOrd for GapFill {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        (self == other).then_some(Ordering::Equal)
+    }
+}
+
+impl UserDefinedLogicalNodeCore for GapFill {
+    fn name(&self) -> &'static str {
+        "GapFill"
+    }
+
+    fn inputs(&self) -> Vec<&LogicalPlan> {
+        vec![&self.rows, &self.settings]
+    }
+
+    fn schema(&self) -> &DFSchemaRef {
+        &self.schema
+    }
+
+    fn expressions(&self) -> Vec<Expr> {
+        Vec::new()
+    }
+
+    fn fmt_for_explain(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "GapFill: {:?}", self.filling)
+    }
+
+    fn with_exprs_and_inputs(&self, _exprs: Vec<Expr>, inputs: Vec<LogicalPlan>) -> Result<Self> {
+        let Ok([rows, settings]) = <[LogicalPlan; 2]>::try_from(inputs) else {
+            return internal_err!("gaps are filled with rows and settings");
+        };
+        // Types may have changed below. Names stay, since operators above use them.
+        let names: Vec<_> = self.schema.iter().map(|(qualifier, field)| (qualifier.cloned(), field.name())).collect();
+        let schema = Arc::new(schema_of(rows.schema(), &self.filling, &names)?);
+        Ok(Self { rows: Arc::new(rows), settings: Arc::new(settings), filling: Arc::clone(&self.filling), schema })
+    }
+}

@@ -1,0 +1,135 @@
+//! Statements about savepoints, and statements that have no effect here but are accepted, because clients send them.
+
+use datafusion::sql::sqlparser::tokenizer::Token;
+
+use super::statement::{Name, Statement};
+use super::tokens::Cursor;
+use crate::error::SqlError;
+
+/// `SAVEPOINT name`
+pub(super) fn savepoint(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    named(cursor, |name| Statement::Savepoint { name })
+}
+
+/// `RELEASE [SAVEPOINT] name`
+pub(super) fn release(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    eat_keyword(cursor);
+    named(cursor, |name| Statement::Release { name })
+}
+
+/// Reads a savepoint after `ROLLBACK [WORK | TRANSACTION] TO`: `[SAVEPOINT] name`.
+pub(super) fn rollback_to(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    eat_keyword(cursor);
+    named(cursor, |name| Statement::RollbackTo { name })
+}
+
+/// Skips the word SAVEPOINT, unless it is the savepoint's name.
+fn eat_keyword(cursor: &mut Cursor) {
+    let _ = cursor.rest().len() > 1 && cursor.eat_word("savepoint");
+}
+
+fn named(cursor: &mut Cursor, statement: impl FnOnce(String) -> Statement) -> Result<Statement, SqlError> {
+    let name = cursor.identifier()?;
+    cursor.expect_end()?;
+    Ok(statement(name))
+}
+
+/// `DISCARD {ALL | PLANS | SEQUENCES | TEMP}`
+pub(super) fn discard(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let parts = [
+        ("all", None),
+        ("plans", Some("DISCARD PLANS")),
+        ("sequences", Some("DISCARD SEQUENCES")),
+        ("temporary", Some("DISCARD TEMP")),
+        ("temp", Some("DISCARD TEMP")),
+    ];
+    let found = parts.into_iter().find(|(word, _)| cursor.eat_word(word));
+    let Some((_, tag)) = found else { return Err(cursor.error()) };
+    cursor.expect_end()?;
+    // Sessions have no plans, sequences or temporary tables of their own that could be discarded.
+    Ok(tag.map_or(Statement::DiscardAll, |tag| Statement::Nothing { tag }))
+}
+
+/// `UNLISTEN {* | channel}`. LISTEN is not supported, so there is nothing to end.
+pub(super) fn unlisten(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    if !cursor.eat(&Token::Mul) {
+        cursor.identifier()?;
+    }
+    cursor.expect_end()?;
+    Ok(Statement::Nothing { tag: "UNLISTEN" })
+}
+
+/// `LOCK [TABLE] [ONLY] name [*], ... [IN mode MODE] [NOWAIT]`
+pub(super) fn lock(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let _ = cursor.eat_word("table");
+    let mut names = Vec::new();
+    loop {
+        let _ = cursor.eat_word("only");
+        let (schema, name) = cursor.qualified()?;
+        names.push(Name { schema, name });
+        let _ = cursor.eat(&Token::Mul);
+        if !cursor.eat(&Token::Comma) {
+            break;
+        }
+    }
+    let is_shared = cursor.eat_words(&["in", "access", "share", "mode"]);
+    if !is_shared {
+        return Err(SqlError::unsupported("LOCK TABLE is not supported").with_hint(
+            "Only IN ACCESS SHARE MODE is. Statements are atomic, and read one snapshot each, without locks.",
+        ));
+    }
+    let _ = cursor.eat_word("nowait");
+    cursor.expect_end()?;
+    Ok(Statement::LockTables { names })
+}
+
+/// `CREATE EXTENSION [IF NOT EXISTS] name [WITH] [SCHEMA s] [VERSION v] [CASCADE]`
+pub(super) fn create_extension(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(2);
+    let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
+    let name = cursor.identifier()?;
+    let _ = cursor.eat_word("with");
+    while !cursor.is_end() {
+        if cursor.eat_word("schema") {
+            cursor.identifier()?;
+        } else if cursor.eat_word("version") {
+            if cursor.string().is_none() {
+                cursor.identifier()?;
+            }
+        } else if !cursor.eat_word("cascade") {
+            return Err(cursor.error());
+        }
+    }
+    Ok(Statement::CreateExtension { name, if_not_exists })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::parse::parse;
+    use super::*;
+
+    #[test]
+    fn savepoints_are_named_with_and_without_their_keyword() {
+        let name = |sql: &str| match parse(sql).unwrap().remove(0) {
+            Statement::Savepoint { name } | Statement::Release { name } | Statement::RollbackTo { name } => name,
+            other => panic!("{sql}: {other:?}"),
+        };
+        for sql in ["SAVEPOINT s", "RELEASE s", "RELEASE SAVEPOINT s", "ROLLBACK TO s", "ROLLBACK WORK TO SAVEPOINT s"]
+        {
+            assert_eq!(name(sql), "s", "{sql}");
+        }
+        assert_eq!(name("RELEASE savepoint"), "savepoint");
+        assert_eq!(name("SAVEPOINT \"_pg3_1\""), "_pg3_1");
+    }
+
+    #[test]
+    fn extensions_are_named() {
+        let sql = "CREATE EXTENSION IF NOT EXISTS timescaledb WITH SCHEMA public VERSION '2.9' CASCADE";
+        let Statement::CreateExtension { name, if_not_exists } = parse(sql).unwrap().remove(0) else { panic!() };
+        assert_eq!((name.as_str(), if_not_exists), ("timescaledb", true));
+    }
+}

@@ -1,0 +1,174 @@
+//! Parses ALTER TABLE and CREATE INDEX to actions on one table.
+
+use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
+use meridian_proto::SqlType;
+use meridian_proto::constraint::{GeneratedKind, Key};
+use meridian_proto::modifier::Modifier;
+use meridian_proto::object::Sequence;
+use meridian_proto::schema::Column;
+
+use super::constraints::{self, ConstraintSpec, SpecKind, plain_column, plain_columns};
+use super::ddl::{identifier, new_column, object_name};
+use super::roles::RoleSpec;
+use super::statement::Name;
+use super::types::{modifier, sql_type};
+use crate::error::SqlError;
+
+#[derive(Clone, Debug)]
+pub struct TableChange {
+    pub table: Name,
+    pub if_exists: bool,
+    pub actions: Vec<TableAction>,
+    /// Command tag that the client gets when the change is done.
+    pub tag: &'static str,
+}
+
+#[derive(Clone, Debug)]
+pub enum TableAction {
+    AddColumn(Box<NewColumn>),
+    DropColumn {
+        name: String,
+        if_exists: bool,
+    },
+    RenameColumn {
+        from: String,
+        to: String,
+    },
+    RenameTable {
+        to: String,
+    },
+    RenameConstraint {
+        from: String,
+        to: String,
+    },
+    SetNotNull {
+        column: String,
+        not_null: bool,
+    },
+    SetDefault {
+        column: String,
+        default: Option<String>,
+    },
+    SetType {
+        column: String,
+        sql_type: SqlType,
+        modifier: Option<Modifier>,
+        using: Option<String>,
+    },
+    AddConstraint(ConstraintSpec),
+    DropConstraint {
+        name: String,
+        if_exists: bool,
+    },
+    Own {
+        owner: RoleSpec,
+    },
+    /// With `if_not_exists`, an existing index of that name is kept.
+    AddIndex {
+        spec: ConstraintSpec,
+        if_not_exists: bool,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub struct NewColumn {
+    pub column: Column,
+    pub constraints: Vec<ConstraintSpec>,
+    pub sequence: Option<Sequence>,
+    pub generated: Option<GeneratedKind>,
+    pub if_not_exists: bool,
+}
+
+pub(super) fn alter_table(alter: ast::AlterTable) -> Result<TableChange, SqlError> {
+    let mut actions = Vec::new();
+    for operation in alter.operations {
+        actions.extend(action(operation)?);
+    }
+    Ok(TableChange { table: object_name(&alter.name)?, if_exists: alter.if_exists, actions, tag: "ALTER TABLE" })
+}
+
+fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> {
+    Ok(match operation {
+        AlterTableOperation::AddColumn { column_def, if_not_exists, .. } => {
+            let mut column = new_column(&column_def)?;
+            column.if_not_exists = if_not_exists;
+            vec![TableAction::AddColumn(Box::new(column))]
+        }
+        AlterTableOperation::DropColumn { column_names, if_exists, .. } => {
+            column_names.iter().map(|name| TableAction::DropColumn { name: identifier(name), if_exists }).collect()
+        }
+        AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
+            vec![TableAction::RenameColumn { from: identifier(&old_column_name), to: identifier(&new_column_name) }]
+        }
+        AlterTableOperation::RenameTable { table_name } => {
+            let (ast::RenameTableNameKind::To(name) | ast::RenameTableNameKind::As(name)) = table_name;
+            vec![TableAction::RenameTable { to: object_name(&name)?.name }]
+        }
+        AlterTableOperation::RenameConstraint { old_name, new_name } => {
+            vec![TableAction::RenameConstraint { from: identifier(&old_name), to: identifier(&new_name) }]
+        }
+        AlterTableOperation::AlterColumn { column_name, op } => vec![column_action(identifier(&column_name), op)?],
+        AlterTableOperation::AddConstraint { constraint, .. } => {
+            vec![TableAction::AddConstraint(constraints::of_table(&constraint)?)]
+        }
+        AlterTableOperation::DropConstraint { name, if_exists, .. } => {
+            vec![TableAction::DropConstraint { name: identifier(&name), if_exists }]
+        }
+        // Tables have no owners yet, and constraints are always valid. So both have no effect.
+        AlterTableOperation::OwnerTo { new_owner } => vec![TableAction::Own {
+            owner: match new_owner {
+                ast::Owner::Ident(name) => RoleSpec::Name(identifier(&name)),
+                ast::Owner::CurrentRole | ast::Owner::CurrentUser => RoleSpec::Current,
+                ast::Owner::SessionUser => RoleSpec::Session,
+            },
+        }],
+        // Every constraint is valid.
+        AlterTableOperation::ValidateConstraint { .. } => vec![],
+        other => return Err(SqlError::unsupported(format!("ALTER TABLE ... {other} is not supported"))),
+    })
+}
+
+fn column_action(column: String, operation: AlterColumnOperation) -> Result<TableAction, SqlError> {
+    Ok(match operation {
+        AlterColumnOperation::SetNotNull => TableAction::SetNotNull { column, not_null: true },
+        AlterColumnOperation::DropNotNull => TableAction::SetNotNull { column, not_null: false },
+        AlterColumnOperation::SetDefault { value } => {
+            TableAction::SetDefault { column, default: Some(value.to_string()) }
+        }
+        AlterColumnOperation::DropDefault => TableAction::SetDefault { column, default: None },
+        AlterColumnOperation::SetDataType { data_type, using, .. } => TableAction::SetType {
+            column,
+            sql_type: sql_type(&data_type)?,
+            modifier: modifier(&data_type)?,
+            using: using.map(|using| using.to_string()),
+        },
+        AlterColumnOperation::AddGenerated { .. } => {
+            return Err(SqlError::unsupported("ALTER COLUMN ... ADD GENERATED is not supported"));
+        }
+    })
+}
+
+/// Parses CREATE INDEX. An index that is not unique is only listed in the catalog. It never speeds up a query, since
+/// chunks are sorted by space key and time.
+pub(super) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlError> {
+    let name = create.name.as_ref().map(object_name).transpose()?.map(|name| name.name);
+    let kind = if create.unique {
+        if create.predicate.is_some() {
+            return Err(SqlError::unsupported("unique indexes with a condition are not supported"));
+        }
+        SpecKind::Key(Key { is_primary: false, nulls_equal: create.nulls_distinct == Some(false), is_index: true })
+    } else {
+        let method = create.using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase());
+        let columns: Vec<String> = create.columns.iter().map(ToString::to_string).collect();
+        let condition = create.predicate.as_ref().map_or_else(String::new, |of| format!(" WHERE ({of})"));
+        SpecKind::Index(format!("{method} ({}){condition}", columns.join(", ")))
+    };
+    let columns = match &kind {
+        // Columns that stand alone; those in expressions are in the text.
+        SpecKind::Index(_) => create.columns.iter().filter_map(plain_column).collect(),
+        _ => plain_columns(&create.columns)?,
+    };
+    let spec = ConstraintSpec { name, columns, kind };
+    let actions = vec![TableAction::AddIndex { spec, if_not_exists: create.if_not_exists }];
+    Ok(TableChange { table: object_name(&create.table_name)?, if_exists: false, actions, tag: "CREATE INDEX" })
+}
