@@ -1,4 +1,4 @@
-//! Compresses the loaded table by TimescaleDB's names.
+//! Compresses the loaded table with TimescaleDB's functions.
 
 use std::time::Instant;
 
@@ -10,7 +10,7 @@ use crate::report::Figure;
 const SETTINGS: &str = "ALTER TABLE cpu SET (timescaledb.compress, timescaledb.compress_segmentby = 'hostname', \
      timescaledb.compress_orderby = 'time')";
 
-/// Compresses every chunk; the time it took and what that makes of the table.
+/// Compresses every chunk. Measures the time, and the size of the table afterwards.
 pub async fn run(client: &Client) -> Result<Vec<Figure>, Error> {
     let rows: i64 = client.query_one("SELECT count(*) FROM cpu", &[]).await?.get(0);
     client.batch_execute(SETTINGS).await?;

@@ -1,5 +1,5 @@
-//! What two answers are compared by: the number of rows and a sum of their hashes, so that the order of rows does not
-//! matter and no answer needs to be kept.
+//! Digest of a query's answer: the number of rows and a sum of their hashes. It does not depend on the order of the
+//! rows, and the answers need not be kept for a comparison.
 
 use std::hash::{DefaultHasher, Hasher};
 
@@ -11,17 +11,17 @@ pub struct Digest {
 
 impl Digest {
     pub fn add(&mut self, row: &[u8]) {
-        // With fixed keys: equal in every process.
+        // The hasher's keys are fixed, so the result is the same in every process.
         let mut hasher = DefaultHasher::new();
         hasher.write(row);
         self.rows += 1;
         self.sum = self.sum.wrapping_add(hasher.finish());
     }
 
-    /// Fails when an answer differs from the one it must equal.
+    /// Fails if the answer differs from the expected one.
     ///
     /// # Errors
-    /// Names `what` was asked and how.
+    /// Names the query in `what`.
     pub fn check(self, expected: Self, what: &str) -> Result<(), String> {
         if self == expected {
             return Ok(());

@@ -1,5 +1,5 @@
-//! Sends the workload by COPY or INSERT over one or several connections. Rows are made before the clock starts, so that
-//! the generator's cost is not measured.
+//! Loads the workload by COPY or INSERT over one or more connections. All rows are generated before the clock starts,
+//! so the generator's cost is not measured.
 
 use std::time::Instant;
 
@@ -11,10 +11,10 @@ use tokio_postgres::{Client, NoTls};
 use crate::report::Figure;
 use crate::tsbs::{Generator, METRICS, Workload};
 
-/// Any failure of a measurement ends it.
+/// Any failure ends the measurement.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Bytes of a COPY message.
+/// Size of a COPY message.
 const COPY_MESSAGE_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -29,16 +29,16 @@ pub struct Ingest {
     pub workload: Workload,
     pub method: Method,
     pub connections: usize,
-    /// Rows of one COPY statement (0: all of a connection's rows) or of one INSERT.
+    /// Rows in one statement. For COPY, 0 means all rows of a connection.
     pub batch_rows: usize,
-    /// A plain table, for servers without hypertables.
+    /// Whether to create a plain table, for servers without hypertables.
     pub plain: bool,
 }
 
-/// Statements of one connection: each is what is sent, in messages.
+/// The statements of one connection, each as the messages to send.
 type Script = Vec<Vec<Bytes>>;
 
-/// Makes the table anew, loads it, checks the count.
+/// Creates the table anew, loads it, and checks the number of rows.
 pub async fn run(ingest: &Ingest) -> Result<Vec<Figure>, Error> {
     let client = connect(&ingest.url).await?;
     prepare(&client, ingest).await?;
@@ -74,7 +74,7 @@ fn figures(rows: u64, sent_bytes: usize, seconds: f64, mut latencies: Vec<f64>) 
     ]
 }
 
-/// Connects and lets the connection run in the background.
+/// Connects, and runs the connection in the background.
 pub async fn connect(url: &str) -> Result<Client, Error> {
     let (client, connection) = tokio_postgres::connect(url, NoTls).await?;
     tokio::spawn(async move {
@@ -94,7 +94,7 @@ async fn prepare(client: &Client, ingest: &Ingest) -> Result<(), Error> {
     Ok(())
 }
 
-/// What each connection sends: the statements in turn.
+/// The statements of each connection. They are distributed in turn.
 fn scripts(ingest: &Ingest) -> Vec<Script> {
     let mut generator = Generator::new(ingest.workload);
     let mut scripts: Vec<Script> = vec![Vec::new(); ingest.connections];
@@ -137,7 +137,7 @@ fn insert_message(generator: &mut Generator, rows: usize) -> Vec<Bytes> {
     if generator.values(rows, &mut sql) == 0 { Vec::new() } else { vec![Bytes::from(sql)] }
 }
 
-/// Latency of each statement in milliseconds.
+/// Sends the statements. Returns the latency of each in milliseconds.
 async fn send(client: Client, script: Script, method: Method) -> Result<Vec<f64>, Error> {
     let mut latencies = Vec::with_capacity(script.len());
     for statement in script {

@@ -1,8 +1,8 @@
-//! Measurements of Meridian, and of any other server that speaks the PostgreSQL protocol, with one workload.
+//! Measures Meridian, and any other server with the PostgreSQL protocol, with the same workload.
 //!
-//! `tsbs` makes the rows, `ingest` sends them, `compress` compresses them, `queries` asks about them, `mixed` does both at
-//! once, `planning` takes a small statement apart, `process` looks at an idle node. `engine` measures the storage engine
-//! without any of that. `report` prints what was measured, `digest` tells whether two answers are the same.
+//! `tsbs` generates the rows, `ingest` loads them, `compress` compresses them, and `queries` reads them. `mixed` loads
+//! and reads at the same time. `planning` measures the phases of a small statement, and `process` an idle node.
+//! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
 
 pub mod digest;
 pub mod report;

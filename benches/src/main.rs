@@ -139,7 +139,8 @@ enum Command {
         #[arg(long, default_value_t = 20)]
         runs: usize,
     },
-    /// Runs the statements of a JSON array on standard input, one after the other, and prints their milliseconds as one.
+    /// Runs the statements of a JSON array on standard input, one after the other, and prints their milliseconds as
+    /// one.
     Time {
         #[command(flatten)]
         server: Server,
@@ -202,13 +203,14 @@ fn main() -> ExitCode {
     }
 }
 
-/// A client library says "db error", and what the server said only when it is asked for the cause.
+/// An error with its causes. Client libraries say only "db error", and have the server's message in the cause.
 fn with_causes(error: &dyn std::error::Error) -> String {
     let causes = std::iter::successors(error.source(), |cause| cause.source());
     causes.fold(error.to_string(), |text, cause| format!("{text}: {cause}"))
 }
 
-/// One connection needs one thread: handing each piece of an answer from a thread to another costs more than to read it.
+/// A runtime for the command. A single connection gets a single thread: passing each part of an answer between threads
+/// costs more than reading it.
 fn runtime_for(command: &Command) -> std::io::Result<Runtime> {
     let mut builder = match command {
         Command::Planning { .. } => Builder::new_current_thread(),
@@ -220,7 +222,7 @@ fn runtime_for(command: &Command) -> std::io::Result<Runtime> {
 async fn run(command: Command) -> Result<(), Error> {
     match command {
         Command::Ingest { server, shape, method, connections, batch_rows, plain } => {
-            // An INSERT of all rows would be one message; 1000 rows are what drivers send.
+            // An INSERT with all rows would be a single message. Drivers usually send 1000 rows.
             let batch_rows = if method == Method::Insert && batch_rows == 0 { 1000 } else { batch_rows };
             let workload = shape.workload();
             let connections = connections.max(1);

@@ -1,8 +1,8 @@
-//! How much a full scan lifts the latency of a steady ingest: the same INSERTs at the same rate, first alone, then beside
-//! scans in a loop, then alone again.
+//! Measures how much full scans raise the latency of a steady ingest. The same INSERTs run at the same rate in three
+//! phases: alone, beside continuous scans, and alone again.
 //!
-//! The loop is open: statements are due by the clock, not when the one before was answered, and a latency counts from
-//! when its statement was due. So a stall is seen by every statement that it held up.
+//! The load is open: a statement is due at a fixed time, not after the answer to the previous one. Its latency counts
+//! from that time. So a stall affects every statement that it delays.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -17,40 +17,41 @@ use crate::report::{Figure, percentile};
 use crate::tsbs::{Generator, METRICS, Workload, time_text};
 use crate::{compress, ingest};
 
-/// The scan's sums are of products of whole numbers, exact in any order of adding.
+/// Decimals of the metrics. The scan sums products of whole numbers, which are exact in any order.
 const DECIMALS: u8 = 0;
 
 #[derive(Clone, Debug)]
 pub struct Mixed {
     pub url: String,
-    /// What the table holds before.
+    /// The rows that are loaded before the measurement.
     pub workload: Workload,
-    /// INSERTs a second, over all connections.
+    /// INSERTs per second over all connections.
     pub rate: u32,
     pub batch_rows: usize,
     pub connections: usize,
-    /// Connections that scan.
+    /// Number of connections that scan.
     pub scanners: usize,
-    /// Of each of the three phases.
+    /// Length of each of the three phases.
     pub phase: Duration,
-    /// Compress what was loaded before anything is measured.
+    /// Whether to compress the loaded rows before the measurement.
     pub compress: bool,
 }
 
 /// Latencies of a phase in milliseconds, sorted.
 struct Phase {
     latencies: Vec<f64>,
-    /// How late the client itself started statements whose connection was free: what the machine adds.
+    /// Delays with which the client itself started statements on free connections. They are an error of the
+    /// measurement.
     delays: Vec<f64>,
 }
 
-/// A statement and when it is due.
+/// A statement and the time at which it is due.
 struct Due {
     at: Instant,
     sql: String,
 }
 
-/// Loads the table, runs the three phases, and checks that every row is there.
+/// Loads the table, runs the three phases, and checks that no row is missing.
 pub async fn run(mixed: &Mixed) -> Result<Vec<Figure>, Error> {
     let workload = Workload { decimals: DECIMALS, ..mixed.workload };
     let load =
@@ -97,7 +98,7 @@ fn figures(workload: Workload, [before, beside, after]: [Phase; 3], alone: f64, 
     figures
 }
 
-/// INSERTs of rows behind those that were loaded.
+/// Generates INSERTs of rows that follow the loaded ones.
 struct Statements {
     generator: Generator,
     rows_taken: u64,
@@ -111,7 +112,7 @@ impl Statements {
         Self { generator: Generator::from_step(all, workload.steps), rows_taken: 0 }
     }
 
-    /// Those of one phase.
+    /// The statements of one phase.
     fn take(&mut self, mixed: &Mixed) -> Vec<String> {
         let count = u64::from(mixed.rate) * mixed.phase.as_secs().max(1);
         let statement = |_| {
@@ -123,7 +124,7 @@ impl Statements {
     }
 }
 
-/// The connections that ingest.
+/// The connections for the ingest.
 struct Writers(Vec<Arc<Client>>);
 
 impl Writers {
@@ -135,7 +136,7 @@ impl Writers {
         Ok(Self(clients))
     }
 
-    /// Sends each statement when it is due, on the connections in turn.
+    /// Sends each statement when it is due. The connections take turns.
     async fn phase(&self, statements: Vec<String>, rate: u32) -> Result<Phase, Error> {
         let (senders, receivers): (Vec<_>, Vec<_>) = self.0.iter().map(|_| mpsc::unbounded_channel()).unzip();
         let pace = std::thread::spawn(move || hand_out(statements, rate, &senders));
@@ -154,13 +155,14 @@ impl Writers {
     }
 }
 
-/// A thread of its own: timers of a runtime are a millisecond coarse.
+/// Hands out each statement when it is due. This needs its own thread, since the timers of a runtime have a resolution
+/// of only a millisecond.
 fn hand_out(statements: Vec<String>, rate: u32, senders: &[mpsc::UnboundedSender<Due>]) {
     let start = Instant::now() + Duration::from_millis(50);
     for (number, sql) in statements.into_iter().enumerate() {
         let at = start + Duration::from_secs(1) * number as u32 / rate;
         std::thread::sleep(at.saturating_duration_since(Instant::now()));
-        // A connection that failed reports it itself.
+        // Sending fails if the connection has failed, which it reports itself.
         let _ = senders[number % senders.len()].send(Due { at, sql });
     }
 }
@@ -181,7 +183,7 @@ fn milliseconds(duration: Duration) -> f64 {
     duration.as_secs_f64() * 1e3
 }
 
-/// A statement that no metadata can answer: it decodes every metric of every loaded row.
+/// A full scan. Metadata cannot answer it: it decodes every metric of every loaded row.
 #[derive(Clone)]
 struct Scan {
     sql: String,
@@ -201,7 +203,7 @@ impl Scan {
         Ok(Self { sql, answer })
     }
 
-    /// Scans a second when nothing else runs.
+    /// Scans per second without any other load.
     async fn rate_alone(&self, client: &Client, time: Duration) -> Result<f64, Error> {
         let (start, mut scans) = (Instant::now(), 0);
         while scans == 0 || start.elapsed() < time / 2 {
@@ -217,7 +219,7 @@ impl Scan {
     }
 }
 
-/// The only row as text.
+/// The only row of an answer, as text.
 async fn answer(client: &Client, sql: &str) -> Result<String, Error> {
     let messages = client.simple_query(sql).await?;
     let row = messages.iter().find_map(|message| match message {
@@ -229,7 +231,7 @@ async fn answer(client: &Client, sql: &str) -> Result<String, Error> {
     Ok(cells.join("|"))
 }
 
-/// Scans that run until they are stopped.
+/// Continuous scans, until they are stopped.
 struct Scanning {
     start: Instant,
     stop: Arc<AtomicBool>,
@@ -254,7 +256,7 @@ impl Scanning {
         Ok(Self { start: Instant::now(), stop, tasks })
     }
 
-    /// Scans a second, over all connections.
+    /// Stops the scans. Returns the scans per second over all connections.
     async fn stop(self) -> Result<f64, Error> {
         self.stop.store(true, Ordering::Relaxed);
         let mut scans = 0;

@@ -1,7 +1,8 @@
-//! What a small SELECT costs before it reads a row: single-groupby-1-1-1 with other literals in every statement, by the
-//! simple and the extended protocol, prepared and not, over hours that hold rows and over hours that hold none. An hour
-//! without rows is planned, pruned and answered as any other, so its time is that of everything but the execution; a
-//! statement that only answers a constant shows what the protocol takes of it.
+//! Measures the cost of a small SELECT before it reads any row. The query is single-groupby-1-1-1, with new literals in
+//! every statement. It is sent by the simple and the extended protocol, prepared and unprepared.
+//!
+//! An hour without rows is planned, pruned and answered like any other, so its time is the cost without the execution.
+//! A statement that returns a constant shows the cost of the protocol.
 
 use std::time::{Duration, Instant, SystemTime};
 
@@ -16,14 +17,14 @@ use crate::report::{Figure, percentile};
 use crate::tsbs::{START_SECONDS, STEP_SECONDS, Workload, time_text};
 
 const STEPS_PER_HOUR: u64 = 3600 / STEP_SECONDS;
-/// Statements before the clock starts, for caches and the allocator.
+/// Statements before the clock starts. They warm up caches and the allocator.
 const WARM_UP: usize = 50;
-/// Steps behind the data where nothing is: ten years.
+/// Distance of the empty hours from the data, in steps: ten years.
 const EMPTY_STEPS: u64 = 10 * 365 * 24 * STEPS_PER_HOUR;
 
 const PARAMETERS: [Type; 3] = [Type::TEXT, Type::TIMESTAMPTZ, Type::TIMESTAMPTZ];
 
-/// The literals of one statement.
+/// The literals of a statement.
 struct Literals {
     host: String,
     start: u64,
@@ -48,18 +49,18 @@ fn select(host: &str, start: &str, end: &str) -> String {
     )
 }
 
-/// How a statement is sent.
+/// The way in which a statement is sent.
 #[derive(Clone, Copy)]
 enum Sending {
-    /// Text with literals, as psql and most dashboards do.
+    /// A text with new literals, as from psql and most dashboards.
     Simple,
     /// The same text every time.
     Repeated,
-    /// Parse, Bind and Execute in one turn, with parameters.
+    /// Parse, Bind and Execute in one round trip, with parameters.
     Unprepared,
     /// Bind and Execute of a statement that was parsed once.
     Prepared,
-    /// The plan as an answer.
+    /// EXPLAIN, which returns the plan.
     Explain,
 }
 
@@ -71,7 +72,8 @@ const SENDINGS: [(Sending, &str); 5] = [
     (Sending::Explain, "explain"),
 ];
 
-/// Medians on the table that `ingest` loaded (same hosts, hours and seed), `runs` statements each.
+/// Measures the medians of `runs` statements each, on the table that `ingest` has loaded with the same hosts, hours and
+/// seed.
 pub async fn run(url: &str, workload: Workload, runs: usize) -> Result<Vec<Figure>, Error> {
     let client = connect(url).await?;
     let prepared = client.prepare_typed(&select("$1", "$2", "$3"), &PARAMETERS).await?;
@@ -89,7 +91,7 @@ pub async fn run(url: &str, workload: Workload, runs: usize) -> Result<Vec<Figur
     Ok(figures)
 }
 
-/// Random hosts and hours, from so many steps on.
+/// Random hosts and hours. The hours begin at the step `from` or later.
 fn literals(workload: Workload, from: u64, runs: usize) -> Vec<Literals> {
     let mut random = ChaCha8Rng::seed_from_u64(workload.seed ^ 0x706c_616e);
     let last = workload.steps.saturating_sub(STEPS_PER_HOUR);
@@ -160,7 +162,7 @@ impl Asking {
         Ok(self.client.query(&self.prepared, &[&literals.host, &start, &end]).await?)
     }
 
-    /// The three ways give the same rows, and rows where there are some.
+    /// Checks that all ways of sending give the same rows, and that hours with data return any.
     async fn compare(&self, workload: Workload) -> Result<(), Error> {
         for literals in literals(workload, 0, 0) {
             let simple = simple_digest(&self.client.simple_query(&literals.select()).await?)?;

@@ -1,4 +1,4 @@
-//! What a node costs when nobody uses it: time until it answers SQL, CPU while idle, resident memory.
+//! Measures an idle node: time until it answers SQL, CPU usage, resident memory.
 
 use std::io::BufRead as _;
 use std::path::{Path, PathBuf};
@@ -11,10 +11,10 @@ use crate::ingest::Error;
 use crate::report::Figure;
 
 const START_TIMEOUT: Duration = Duration::from_secs(30);
-/// Time that a started node is left alone before it counts as idle.
+/// Time after a start until the node counts as idle.
 const SETTLE: Duration = Duration::from_secs(3);
 
-/// Starts a node in a new folder and measures it over `idle`.
+/// Starts a node in a new folder, and measures it for `idle`.
 pub async fn run(binary: Option<PathBuf>, idle: Duration) -> Result<Vec<Figure>, Error> {
     let binary = binary.map_or_else(sibling, Ok)?;
     let folder = tempfile::tempdir()?;
@@ -44,17 +44,20 @@ struct Node {
     sql: String,
 }
 
-/// A node with a folder of its own, for smoke runs of the other measurements.
+/// A node with its own folder, for smoke tests of the other measurements.
 pub struct TestNode {
     node: Node,
     _folder: tempfile::TempDir,
 }
 
 impl TestNode {
-    /// Starts the binary beside the caller's.
+    /// Starts the binary in the caller's folder. Returns when it answers SQL.
     pub fn start() -> Result<Self, Error> {
         let folder = tempfile::tempdir()?;
-        Ok(Self { node: Node::start(&sibling()?, folder.path())?, _folder: folder })
+        let node = Node::start(&sibling()?, folder.path())?;
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        runtime.block_on(node.wait_for_sql())?;
+        Ok(Self { node, _folder: folder })
     }
 
     #[must_use]
@@ -104,7 +107,7 @@ impl Node {
 
 impl Drop for Node {
     fn drop(&mut self) {
-        // A child that is gone already is what is wanted.
+        // An error means that the process has already ended.
         let _ = self.child.kill();
         let _ = self.child.wait();
     }

@@ -1,4 +1,5 @@
-//! The TSBS query set on the table that `ingest` made, over the PostgreSQL protocol: medians and p95.
+//! Runs the TSBS query set on the table that `ingest` has loaded, over the PostgreSQL protocol. Measures the median and
+//! p95.
 
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
@@ -10,13 +11,13 @@ use crate::tsbs::{METRICS, STEP_SECONDS, Workload, time_text};
 
 const STEPS_PER_HOUR: u64 = 3600 / STEP_SECONDS;
 
-/// One query of the set: its name in TSBS, and how to make one of it.
+/// A query of the set: its name in TSBS, and the function that generates instances of it.
 pub struct Query {
     pub name: &'static str,
     make: fn(&mut Maker) -> String,
 }
 
-/// The set, in the order in which TSBS lists it.
+/// The query set, in the order of TSBS.
 pub const QUERIES: [Query; 15] = [
     Query { name: "single-groupby-1-1-1", make: |m| m.single_groupby(1, 1, 1) },
     Query { name: "single-groupby-1-1-12", make: |m| m.single_groupby(1, 1, 12) },
@@ -35,7 +36,7 @@ pub const QUERIES: [Query; 15] = [
     Query { name: "groupby-orderby-limit", make: |m| m.groupby_orderby_limit() },
 ];
 
-/// Makes queries with random hosts and windows. Same seed, same queries.
+/// Generates queries with random hosts and time windows. The same seed gives the same queries.
 pub struct Maker {
     workload: Workload,
     random: ChaCha8Rng,
@@ -47,7 +48,7 @@ impl Maker {
         Self { workload, random: ChaCha8Rng::seed_from_u64(workload.seed ^ 0x7573_6273) }
     }
 
-    /// A condition on a window of some hours within the data (all of it, when it is shorter).
+    /// A condition for a random window of `hours` hours within the data, or for all of the data if it is shorter.
     fn window(&mut self, hours: u64) -> String {
         let steps = (hours * STEPS_PER_HOUR).min(self.workload.steps);
         let start = self.random.random_range(0..=self.workload.steps - steps);
@@ -113,7 +114,8 @@ fn aggregates(function: &str, metrics: usize) -> String {
     calls.join(", ")
 }
 
-/// Runs each query `runs` times after one that is not counted; median and p95 in milliseconds, and rows of the last.
+/// Runs each query `runs` times, after one warm-up run. Returns the median and p95 in milliseconds, and the rows of the
+/// last run.
 pub fn run(url: &str, workload: Workload, runs: usize, only: Option<&str>) -> Result<Vec<Figure>, Error> {
     let mut reader = Reader::connect(url)?;
     let mut figures = Vec::new();
@@ -135,7 +137,7 @@ pub fn run(url: &str, workload: Workload, runs: usize, only: Option<&str>) -> Re
     Ok(figures)
 }
 
-/// The set as a JSON array of `{name, queries}`, with `runs` queries each.
+/// The query set as a JSON array of `{name, queries}`, with `runs` instances of each query.
 #[must_use]
 pub fn sql(workload: Workload, runs: usize) -> serde_json::Value {
     let set = |query: &Query| {

@@ -1,5 +1,5 @@
-//! A client that only reads: an answer's messages are taken from the socket one by one and let go, without looking at
-//! fields. What it costs is the least that any client costs, so that a query's time is the server's.
+//! A client that only reads. It takes the messages of an answer from the socket and discards them without parsing any
+//! fields. No client can cost less, so the measured time is that of the server.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -14,7 +14,7 @@ use tokio_postgres::config::Host;
 
 use crate::ingest::Error;
 
-/// Kind and length.
+/// Length of a message's head: its kind and its length.
 const HEAD_BYTES: usize = 5;
 const BUFFER_BYTES: usize = 256 << 10;
 
@@ -22,12 +22,12 @@ const BUFFER_BYTES: usize = 256 << 10;
 pub struct Reader {
     stream: TcpStream,
     buffer: Vec<u8>,
-    /// Of the buffer, what came and was not looked at yet.
+    /// Start of the buffered bytes that were not read yet; `end` is their end.
     start: usize,
     end: usize,
 }
 
-/// A message's kind, and its body where somebody wants to see it.
+/// A message's kind, and its body if it is needed.
 struct Message {
     kind: u8,
     body: Vec<u8>,
@@ -55,7 +55,7 @@ impl Reader {
         Ok(reader)
     }
 
-    /// Answers the server's questions until it is content.
+    /// Answers the server's authentication requests until it accepts.
     fn authenticate(&mut self, user: &[u8], password: &[u8]) -> Result<(), Error> {
         let mut scram = ScramSha256::new(password, ChannelBinding::unsupported());
         loop {
@@ -84,7 +84,7 @@ impl Reader {
         }
     }
 
-    /// Rows of the statement's answer, and the time from sending it until the last of them was here.
+    /// Runs a statement. Returns the time from sending it to the end of the answer, and the number of rows.
     pub fn query(&mut self, sql: &str) -> Result<(Duration, usize), Error> {
         let mut message = BytesMut::new();
         frontend::query(sql, &mut message)?;
@@ -94,7 +94,7 @@ impl Reader {
         Ok((started.elapsed(), rows))
     }
 
-    /// Reads until the server waits for the next statement; counts rows.
+    /// Reads until the server is ready for the next statement. Returns the number of rows.
     fn until_ready(&mut self) -> Result<usize, Error> {
         let (mut rows, mut failure) = (0, None);
         loop {
@@ -144,7 +144,7 @@ impl Reader {
     }
 }
 
-/// SQLSTATE and message.
+/// SQLSTATE and message of an error response.
 fn error_text(body: &[u8]) -> String {
     let fields = body.split(|byte| *byte == 0);
     let wanted = fields.filter(|field| matches!(field.first(), Some(b'C' | b'M')));

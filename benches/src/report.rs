@@ -1,8 +1,8 @@
-//! What was measured, as text for people and as JSON for programs.
+//! Prints measured values, as text for people or as JSON for programs.
 
 use serde::Serialize;
 
-/// A figure: what, how much, in which unit.
+/// A measured value with its name and unit.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 pub struct Figure {
     pub name: String,
@@ -17,7 +17,7 @@ impl Figure {
     }
 }
 
-/// Prints figures, one a line, or as one JSON array.
+/// Prints the values, one per line or as a JSON array.
 pub fn print(figures: &[Figure], json: bool) {
     if json {
         let text = serde_json::to_string(figures).expect("figures are plain values");
@@ -29,10 +29,10 @@ pub fn print(figures: &[Figure], json: bool) {
     }
 }
 
-/// The value below which a share of the sorted samples lies, by the nearest rank.
+/// The value below which the given share of the sorted samples lies, by the nearest rank.
 ///
 /// # Panics
-/// On no samples.
+/// When there are no samples.
 #[must_use]
 pub fn percentile(sorted: &[f64], share: f64) -> f64 {
     assert!(!sorted.is_empty(), "a percentile of nothing");

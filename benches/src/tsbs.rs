@@ -1,5 +1,6 @@
-//! Rows of the shape of TSBS's "cpu-only" use case (github.com/timescale/tsbs, `pkg/data/usecases/devops`): every 10
-//! seconds one row per host, with ten tags and ten metrics that walk randomly between 0 and 100. Same seed, same rows.
+//! Generates rows like TSBS's "cpu-only" use case (github.com/timescale/tsbs, `pkg/data/usecases/devops`). Every 10
+//! seconds there is one row per host, with ten tags and ten metrics that walk randomly between 0 and 100. The same seed
+//! gives the same rows.
 
 use std::fmt::Write as _;
 
@@ -8,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 
 /// Seconds between two rows of a host.
 pub const STEP_SECONDS: u64 = 10;
-/// 2016-01-01 00:00:00 UTC, as TSBS starts.
+/// Start of the data, as in TSBS: 2016-01-01 00:00:00 UTC.
 pub const START_SECONDS: u64 = 1_451_606_400;
 pub const METRICS: [&str; 10] = [
     "usage_user",
@@ -35,7 +36,7 @@ pub const TAGS: [&str; 10] = [
     "service_environment",
 ];
 
-/// What is generated.
+/// The size and the seed of the generated data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Workload {
     pub hosts: u32,
@@ -51,7 +52,7 @@ impl Workload {
         u64::from(self.hosts) * self.steps
     }
 
-    /// SQL of the table.
+    /// The CREATE TABLE statement.
     #[must_use]
     pub fn create_table(&self) -> String {
         let tags: Vec<_> = TAGS.iter().map(|tag| format!("{tag} text")).collect();
@@ -65,12 +66,12 @@ pub struct HostRows {
     /// Microseconds since 1970.
     pub times: Vec<i64>,
     pub tags: Vec<String>,
-    /// Cut to the workload's decimals.
+    /// Metrics, with the workload's number of decimals.
     pub metrics: Vec<Vec<f64>>,
 }
 
 impl HostRows {
-    /// The rows that [`Generator`] gives for the host of this number.
+    /// The rows that [`Generator`] returns for the host with this number.
     #[must_use]
     pub fn new(workload: Workload, number: u32) -> Self {
         let mut host = Host::new(number, workload.seed);
@@ -93,7 +94,7 @@ struct Host {
     random: ChaCha8Rng,
 }
 
-/// Rows by time, and within one time by host, as TSBS sends them.
+/// Generates rows by time, and at each time by host, in the order of TSBS.
 pub struct Generator {
     workload: Workload,
     hosts: Vec<Host>,
@@ -107,14 +108,14 @@ impl Generator {
         Self::from_step(workload, 0)
     }
 
-    /// Begins at a later step, with hosts as they are at the first.
+    /// Begins at a later step. The hosts are in their initial state.
     #[must_use]
     pub fn from_step(workload: Workload, step: u64) -> Self {
         let hosts = (0..workload.hosts).map(|number| Host::new(number, workload.seed)).collect();
         Self { workload, hosts, step, host: 0 }
     }
 
-    /// Appends up to `rows` rows to `csv`; the number appended, 0 at the end.
+    /// Appends up to `rows` rows to `csv`. Returns their number, 0 at the end.
     pub fn csv(&mut self, rows: usize, csv: &mut String) -> usize {
         self.write(rows, csv, |time, host, decimals, csv| {
             csv.push_str(time);
@@ -128,7 +129,7 @@ impl Generator {
         })
     }
 
-    /// Appends up to `rows` rows as the VALUES list of an INSERT; the number appended.
+    /// Appends up to `rows` rows as the VALUES list of an INSERT. Returns their number.
     pub fn values(&mut self, rows: usize, sql: &mut String) -> usize {
         let mut first = true;
         self.write(rows, sql, |time, host, decimals, sql| {
@@ -137,7 +138,7 @@ impl Generator {
             sql.push_str(time);
             sql.push('\'');
             for tag in host.tags.split(',') {
-                // Tags hold no quotes.
+                // Tags have no quotes, so they need no escaping.
                 sql.push_str(",'");
                 sql.push_str(tag);
                 sql.push('\'');
@@ -203,7 +204,7 @@ fn normal(random: &mut ChaCha8Rng) -> f64 {
     radius * (std::f64::consts::TAU * random.random::<f64>()).cos()
 }
 
-/// The value whose shortest text is what [`push_metric`] writes.
+/// The value with the digits that [`push_metric`] writes.
 fn cut(value: f64, decimals: u8) -> f64 {
     if decimals == 0 { value.trunc() } else { (value * 100.0).round() / 100.0 }
 }
@@ -213,7 +214,7 @@ fn push_metric(value: f64, decimals: u8, out: &mut String) {
     let _ = if decimals == 0 { write!(out, "{}", value as i64) } else { write!(out, "{value:.2}") };
 }
 
-/// Time of a step as `2016-01-01 00:00:00+00`. Steps stay within 2016-2018 for any workload of use.
+/// The time of a step as `2016-01-01 00:00:00+00`. Any useful workload ends before 2019.
 #[must_use]
 pub fn time_text(step: u64) -> String {
     let seconds = START_SECONDS + step * STEP_SECONDS;

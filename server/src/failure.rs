@@ -1,16 +1,16 @@
-//! How a command ends when it does not end well: one line on stderr and an exit code.
+//! The failure of a command: one line on stderr and an exit code.
 
 use std::fmt;
 use std::path::Path;
 
-/// Done.
+/// Success.
 pub const EXIT_OK: u8 = 0;
-/// The command was understood and could not be carried out.
+/// The command was understood but could not be carried out.
 pub const EXIT_FAILURE: u8 = 1;
-/// The command line or the configuration is wrong; nothing was touched.
+/// The command line or the configuration is wrong. Nothing was changed.
 pub const EXIT_USAGE: u8 = 2;
 
-/// The line an operator reads, and the code a script reads.
+/// A line for the operator and an exit code for scripts.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Failure {
     code: u8,
@@ -18,7 +18,7 @@ pub struct Failure {
 }
 
 impl Failure {
-    /// Something outside went wrong: a disk, a port, a peer.
+    /// A failure outside of this process: a disk, a port, another node.
     pub fn failed(line: impl fmt::Display) -> Self {
         Self { code: EXIT_FAILURE, line: one_line(&line.to_string()) }
     }
@@ -28,7 +28,8 @@ impl Failure {
         Self { code: EXIT_USAGE, line: one_line(&line.to_string()) }
     }
 
-    /// A file or folder could not be worked with. Tells the full and the read-only disk from the rest.
+    /// A failed access to a file or folder. A full disk, a read-only disk and missing permissions have messages of
+    /// their own.
     pub fn path(what: &str, path: &Path, error: &std::io::Error) -> Self {
         let path = path.display();
         Self::failed(match error.kind() {
@@ -56,7 +57,7 @@ impl fmt::Display for Failure {
     }
 }
 
-/// Messages of libraries come with line breaks; an operator's log is read line by line.
+/// Removes line breaks, which messages of libraries may have. Operators read logs line by line.
 fn one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ")
 }

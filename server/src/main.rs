@@ -1,5 +1,5 @@
-//! The binary `meridian`: `cli` reads the command line, `config` the configuration, `node` makes a process of it with
-//! `admin` beside, `demo` starts a whole cluster of such processes.
+//! The binary `meridian`. `cli` reads the command line and `config` the configuration. `node` runs a node, with `admin`
+//! for its health and metrics. `demo` starts a whole cluster of such processes.
 
 mod admin;
 mod cli;
@@ -15,8 +15,9 @@ use std::process::ExitCode;
 
 use tikv_jemallocator::Jemalloc;
 
-/// Batches are made on shards' threads and end on those that serve clients, in all sizes. What is freed goes back to the
-/// system: a node at its limits keeps its size, where with mimalloc it grew to twice as much within two minutes.
+/// Batches of all sizes are allocated on the shards' threads and freed on those that serve clients. jemalloc returns
+/// freed memory to the system. A node at its limits thus keeps its size. With mimalloc it grew to twice that size
+/// within two minutes.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
 

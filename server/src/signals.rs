@@ -1,13 +1,14 @@
-//! SIGINT, SIGTERM and SIGHUP: the first asks for an orderly end; for a node the second ends it at once.
+//! SIGINT, SIGTERM and SIGHUP. The first signal asks for an orderly shutdown. For a node, the second one ends the
+//! process at once.
 
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 use crate::failure::Failure;
 
-/// Exit code of a process that was told twice.
+/// Exit code of a process that was ended by a second signal.
 const EXIT_AT_ONCE: i32 = 130;
 
-/// From its creation on, these signals no longer end the process by themselves.
+/// Receives the signals. Once it exists, they no longer end the process by themselves.
 pub struct Stop {
     interrupt: Signal,
     terminate: Signal,
@@ -25,7 +26,7 @@ impl Stop {
         })
     }
 
-    /// The next signal.
+    /// Waits for the next signal.
     pub async fn next(&mut self) {
         tokio::select! {
             _ = self.interrupt.recv() => {}
@@ -34,7 +35,7 @@ impl Stop {
         }
     }
 
-    /// The next signal ends the process without further ado.
+    /// Lets the next signal end the process at once.
     pub fn exit_on_next(mut self) {
         tokio::spawn(async move {
             self.next().await;

@@ -5,7 +5,7 @@ use tracing_subscriber::EnvFilter;
 use crate::config::{Config, LogFormat};
 use crate::failure::Failure;
 
-/// Starts logging for the life of the process.
+/// Starts logging for the rest of the process.
 pub fn start(config: &Config) -> Result<(), Failure> {
     let filter = config.log_filter.parse::<EnvFilter>().map_err(Failure::usage)?;
     let builder = tracing_subscriber::fmt().with_env_filter(filter).with_writer(std::io::stderr);
@@ -16,7 +16,7 @@ pub fn start(config: &Config) -> Result<(), Failure> {
     started.map_err(|error| Failure::failed(format!("could not start logging: {error}")))
 }
 
-/// Colours only where somebody sees them; `NO_COLOR` is respected.
+/// Whether to use colours: only on a terminal, and not if `NO_COLOR` is set.
 fn is_terminal() -> bool {
     use std::io::IsTerminal;
     std::env::var_os("NO_COLOR").is_none() && std::io::stderr().is_terminal()

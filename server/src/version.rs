@@ -1,4 +1,4 @@
-//! What this binary is, in the one form that `version`, `/version` and the log's first line share.
+//! The version of this binary, in one form for `version`, `/version` and the first line of the log.
 
 use std::fmt;
 
@@ -6,9 +6,9 @@ use serde_json::json;
 
 #[derive(Debug)]
 pub struct Version {
-    /// Of the package.
+    /// Version of the package.
     pub number: &'static str,
-    /// Of the messages between nodes.
+    /// Version of the messages between nodes.
     pub wire: u32,
     /// PostgreSQL version that clients are told.
     pub postgres: &'static str,

@@ -80,6 +80,12 @@ const UPSTREAM: &[&str] = &[
 
 const LINES_MAX: usize = 1000;
 
+/// Width of comments, which rustfmt leaves as they are; that of code is in `rustfmt.toml`.
+const COLUMNS_MAX: usize = 120;
+
+/// The page that defines the rules of the data path, one heading each.
+const RULES: &str = "docs/protocol.md";
+
 #[test]
 fn packages_depend_along_the_arrows() {
     for (folder, allowed) in ARROWS.iter().chain([&FUZZING]) {
@@ -133,6 +139,28 @@ fn every_exception_says_why() {
 }
 
 #[test]
+fn comments_fit_the_page() {
+    check_all(|_, source| {
+        let wide =
+            |(_, line): &(usize, &str)| line.trim_start().starts_with("//") && line.chars().count() > COLUMNS_MAX;
+        let lines = source.text.lines().enumerate().filter(wide);
+        lines.map(|(number, _)| format!("line {}: a comment wider than {COLUMNS_MAX} columns", number + 1)).collect()
+    });
+}
+
+#[test]
+fn cited_rules_are_defined() {
+    let page = std::fs::read_to_string(root().join(RULES)).unwrap();
+    let headings = page.lines().filter_map(|line| line.strip_prefix("### ")?.split_once(':'));
+    let defined: BTreeSet<_> = headings.map(|(rule, _)| rule).collect();
+    assert!(defined.len() == 30, "{RULES} defines {} rules", defined.len());
+    check_all(|_, source| {
+        let unknown = cited_rules(&source.text).filter(|(_, rule)| !defined.contains(rule));
+        unknown.map(|(number, rule)| format!("line {number}: {rule} is not in {RULES}")).collect()
+    });
+}
+
+#[test]
 fn words_are_ours() {
     check_all(|path, source| {
         let mut faults = source.foreign_words();
@@ -171,6 +199,16 @@ fn every_file_belongs_to_a_module() {
         });
         if declared { vec![] } else { vec!["is no module of any file".to_owned()] }
     });
+}
+
+/// Rules that comments cite, with their lines.
+fn cited_rules(text: &str) -> impl Iterator<Item = (usize, &str)> {
+    let comments = text.lines().enumerate().filter(|(_, line)| line.trim_start().starts_with("//"));
+    comments.flat_map(|(number, line)| {
+        let words = line.split(|c: char| !c.is_alphanumeric());
+        let rules = words.filter(|word| word.strip_prefix('R').is_some_and(|digits| digits.parse::<u8>().is_ok()));
+        rules.map(move |rule| (number + 1, rule))
+    })
 }
 
 /// Runs a check over every source file of ours and fails with all that it found.
@@ -465,6 +503,12 @@ mod planted {
             let faults = source(text).unfinished();
             assert!(faults.is_empty() || text.ends_with("(always);"), "{text}: {faults:?}");
         }
+    }
+
+    #[test]
+    fn cited_rules_are_found_in_comments_only() {
+        let text = "/// Applied once (R10).\nlet R7 = 1;\n    // R4, R5: in one step; RAM, Rust.";
+        assert_eq!(cited_rules(text).collect::<Vec<_>>(), [(1, "R10"), (3, "R4"), (3, "R5")]);
     }
 
     #[test]

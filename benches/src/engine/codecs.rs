@@ -1,6 +1,7 @@
-//! Bytes a value and gigabytes a second of every encoding on columns of time series, beside plain values under zstd,
-//! Gorilla and pco. Each column is cut into row groups as segments have them; what is decoded is compared with what was
-//! encoded. `page` is what a segment writes: the encoding that it chooses, its frame and its checksum.
+//! Measures every encoding on columns of time series, in bytes per value and gigabytes per second. For comparison,
+//! plain values under zstd, Gorilla and pco are measured, too. Each column is split into row groups as in a segment.
+//! Decoded values are compared with the original ones. `page` is the form in which a segment stores a column: the
+//! encoding that it chooses, with its frame and checksum.
 
 use std::hint::black_box;
 use std::ops::Range;
@@ -32,18 +33,18 @@ use crate::report::Figure;
 use crate::tsbs::Workload;
 
 const DIRECTORY: &str = "/chunk";
-/// Of all rows, as in a chunk that was loaded by one statement.
+/// Commit timestamp of all rows, as in a chunk that one statement has loaded.
 const COMMIT: u64 = 7;
-/// pco's own default, and the smallest that pays.
+/// Compression level of pco: its default, and the lowest level that is worthwhile.
 #[cfg(feature = "pco")]
 const PCO_LEVEL: usize = 8;
 
-/// One way to encode, for the values it is made for.
+/// An encoding, for the values that it supports.
 struct Codec {
     name: &'static str,
-    /// `None` where it does not apply.
+    /// Encodes the values; `None` if the codec does not support them.
     encode: fn(&Values, &mut Coders) -> Option<Vec<u8>>,
-    /// Of so many rows; the encoder's counterpart.
+    /// Decodes the given number of rows.
     decode: fn(&[u8], usize) -> Values,
 }
 
@@ -199,13 +200,13 @@ const PCO: Codec = Codec {
         Values::Texts(_) => None,
     },
     decode: |bytes, _| {
-        // Doubles and integers are told apart by the first byte of a chunk; asking for the other kind is an error.
+        // The first byte of a chunk says whether it has doubles or integers. Decoding it as the other type is an error.
         let integers = pco::standalone::simple_decompress(bytes).map(Values::Integers);
         integers.or_else(|_| pco::standalone::simple_decompress(bytes).map(Values::Doubles)).expect("pco reads its own")
     },
 };
 
-/// Figures of every column and codec, the fastest of `rounds`.
+/// Measures every column with every codec. The fastest of `rounds` counts.
 pub fn run(workload: Workload, rounds: usize) -> Result<Vec<Figure>, Error> {
     let mut figures = super::memory::Limits::measure().figures();
     let rounds = rounds.max(1);
@@ -235,7 +236,7 @@ fn row_groups(values: &Values) -> Vec<Values> {
 
 struct Measured {
     bytes_a_value: f64,
-    /// Gigabytes of values a second.
+    /// Gigabytes of values per second.
     encode: f64,
     decode: f64,
 }
@@ -258,7 +259,7 @@ impl Measured {
     }
 }
 
-/// `None` where the codec does not apply to some of the values.
+/// Measures a codec; `None` if it does not support all of the values.
 fn measure(codec: &Codec, groups: &[Values], rounds: usize) -> Result<Option<Measured>, Error> {
     let mut coders = Coders::new()?;
     let encoded: Option<Vec<_>> = groups.iter().map(|group| (codec.encode)(group, &mut coders)).collect();
@@ -282,7 +283,7 @@ fn measure(codec: &Codec, groups: &[Values], rounds: usize) -> Result<Option<Mea
     Ok(Some(Measured::new(groups, bytes, encode_seconds, decode_seconds)))
 }
 
-/// A segment with this one column, on a disk in memory.
+/// Measures a segment with only this column, on a disk in memory.
 fn page(groups: &[Values], rounds: usize) -> Result<Measured, Error> {
     let sql_type = match groups[0] {
         Values::Integers(_) => SqlType::Int8,
@@ -322,7 +323,7 @@ fn page(groups: &[Values], rounds: usize) -> Result<Measured, Error> {
     Ok(Measured::new(groups, bytes, encode_seconds, decode_seconds))
 }
 
-/// Row groups may be cut elsewhere.
+/// Compares the values. The row groups may be split differently.
 fn compare(groups: &[Values], back: &[ArrayRef]) -> Result<(), Error> {
     let same = match &groups[0] {
         Values::Integers(_) => {
@@ -359,7 +360,7 @@ fn integers_of(values: &Values) -> &[i64] {
 }
 
 /// # Panics
-/// Where the values are no texts: codecs of texts are asked for those only.
+/// When the values are not texts. Text codecs are only used for texts.
 fn texts_of(values: &Values) -> &Texts {
     match values {
         Values::Texts(texts) => texts,
@@ -389,12 +390,12 @@ fn encode_bytes(texts: &Texts) -> Option<Vec<u8>> {
     encoded(texts, |_, out| bytes::encode(&bytes::estimate(texts.len(), value), value, out))
 }
 
-/// What an encoder wrote decodes, or the measurement is worth nothing.
+/// The result of decoding an encoder's own output, which must succeed.
 fn right<T>(decoded: Result<T, meridian_engine::segment::encoding::Flaw>) -> T {
     decoded.expect("an encoder's own bytes")
 }
 
-/// All of so many rows.
+/// Decodes all rows.
 fn whole<T>(
     rows: usize,
     decode: impl FnOnce(&Selection<'_>) -> Result<T, meridian_engine::segment::encoding::Flaw>,

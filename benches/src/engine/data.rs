@@ -1,4 +1,4 @@
-//! Columns and batches of the workload, and columns of other shapes.
+//! Columns and batches of the workload, and columns with other distributions.
 
 use std::sync::Arc;
 
@@ -10,14 +10,14 @@ use rand_chacha::ChaCha8Rng;
 
 use crate::tsbs::{HostRows, METRICS, STEP_SECONDS, TAGS, Workload};
 
-/// Positions in the schema.
+/// Positions of columns in the schema.
 pub const TIME: usize = 0;
 pub const HOSTNAME: usize = 1;
 pub const USAGE_USER: usize = 1 + TAGS.len();
-/// The time jitters by so much.
+/// Greatest jitter of a time.
 const JITTER_MS: i64 = 2000;
 
-/// Values of one type; of a table in the order of its series.
+/// The values of one column, in the order of the table's series.
 #[derive(Clone, Debug)]
 pub enum Values {
     Integers(Vec<i64>),
@@ -25,7 +25,7 @@ pub enum Values {
     Texts(Texts),
 }
 
-/// One behind another; a text ends where the next offset stands.
+/// Texts in one buffer. Each one ends at the next offset.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Texts {
     pub offsets: Vec<i32>,
@@ -64,7 +64,7 @@ impl Values {
         }
     }
 
-    /// Bytes of the values in memory.
+    /// Size of the values in memory.
     pub fn raw_bytes(&self) -> usize {
         match self {
             Self::Integers(_) | Self::Doubles(_) => self.len() * 8,
@@ -80,7 +80,7 @@ impl Values {
         }
     }
 
-    /// Equal bit by bit.
+    /// Whether all values are equal, bit by bit.
     pub fn is_same(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Integers(a), Self::Integers(b)) => a == b,
@@ -91,7 +91,7 @@ impl Values {
     }
 }
 
-/// The columns that codecs are measured on, with their names.
+/// The columns on which codecs are measured, with their names.
 pub fn columns(workload: Workload) -> Vec<(&'static str, Values)> {
     let whole = hosts(Workload { decimals: 0, ..workload });
     let decimals = hosts(Workload { decimals: 2, ..workload });
@@ -113,7 +113,7 @@ pub fn columns(workload: Workload) -> Vec<(&'static str, Values)> {
     ]
 }
 
-/// Bytes sent over an interface: bursts between quiet steps.
+/// A counter of bytes sent over an interface: bursts with quiet periods in between.
 fn counter(random: &mut ChaCha8Rng, workload: Workload) -> Vec<i64> {
     let mut values = Vec::new();
     for _ in 0..workload.hosts {
@@ -132,7 +132,7 @@ fn hosts(workload: Workload) -> Vec<HostRows> {
     hosts
 }
 
-/// The table of the workload.
+/// Schema of the workload's table.
 pub fn schema() -> TableSchema {
     let names = std::iter::once("time").chain(TAGS).chain(METRICS);
     let types = std::iter::once(SqlType::Timestamptz)
@@ -149,7 +149,7 @@ pub fn schema() -> TableSchema {
     TableSchema { version: SchemaVersion(1), columns: columns.collect() }
 }
 
-/// Rows by time and host, as they arrive, in batches of about so many.
+/// Rows by time and host, as they arrive, in batches of about `batch_rows` rows.
 pub fn batches(workload: Workload, batch_rows: usize) -> impl Iterator<Item = RecordBatch> {
     let hosts: Vec<_> = (0..workload.hosts).map(|number| HostRows::new(workload, number)).collect();
     let steps = (batch_rows / hosts.len()).max(1);
@@ -171,7 +171,7 @@ pub fn batches(workload: Workload, batch_rows: usize) -> impl Iterator<Item = Re
     })
 }
 
-/// The microseconds at which so many steps are over.
+/// Time at the start of a step, in microseconds since 1970.
 pub fn time_of(step: u64) -> i64 {
     ((crate::tsbs::START_SECONDS + step * STEP_SECONDS) * 1_000_000) as i64
 }

@@ -1,7 +1,8 @@
-//! Gorilla (Pelkonen et al., VLDB 2015), plain and short, to compare with: a double is kept as the meaningful bits of its
-//! XOR with the one before, an integer as the delta of its delta in classes of 7, 9, 12 or 64 bits.
+//! A short and plain implementation of Gorilla (Pelkonen et al., VLDB 2015), for comparison. A double is stored as the
+//! significant bits of its XOR with the previous one. An integer is stored as the delta of its delta, in classes of 7,
+//! 9, 12 or 64 bits.
 
-/// Bits, the first in the highest place.
+/// Writes bits, beginning with the highest bit of each byte.
 #[derive(Default)]
 struct BitWriter {
     bytes: Vec<u8>,
@@ -50,10 +51,10 @@ impl<'a> BitReader<'a> {
     }
 }
 
-/// Of the bits of doubles.
+/// Encodes doubles, given as their bits.
 pub fn encode_xor(values: impl Iterator<Item = u64>) -> Vec<u8> {
     let mut out = BitWriter::default();
-    // No window yet: none is wider than this.
+    // There is no window yet. Any real one is narrower than this.
     let (mut before, mut leading, mut trailing) = (0, 64, 0);
     for value in values {
         let xor = value ^ before;
@@ -91,7 +92,8 @@ pub fn decode_xor<T>(bytes: &[u8], rows: usize, convert: impl Fn(u64) -> T) -> V
     (0..rows).map(next).collect()
 }
 
-/// Widths of the classes; before each stands one more 1 than before the last, and a 0 ends all but the last.
+/// Widths of the classes. Each class has a prefix of 1s, one more than the class before it, and a 0 after them. The
+/// last class needs no 0.
 const CLASSES: [u32; 4] = [7, 9, 12, 64];
 
 pub fn encode_deltas(values: impl Iterator<Item = i64>) -> Vec<u8> {

@@ -1,15 +1,15 @@
-//! What the memory of this machine gives one core: a copy, and a sum over doubles. No scan can be faster.
+//! Measures the memory bandwidth of one core, with a copy and with a sum of doubles. No scan can be faster.
 
 use std::hint::black_box;
 use std::time::Instant;
 
 use crate::report::Figure;
 
-/// Far more than any cache.
+/// Size of the buffer, far larger than any cache.
 const BYTES: usize = 256 << 20;
 const ROUNDS: usize = 5;
 
-/// Gigabytes a second, each byte counted once.
+/// Gigabytes per second. Each byte counts once.
 pub struct Limits {
     pub copy: f64,
     pub sum: f64,
@@ -39,7 +39,7 @@ impl Limits {
     }
 }
 
-/// In eight lanes, so that additions do not wait for one another.
+/// Sums the values in eight lanes, so that additions need not wait for each other.
 fn summed(values: &[f64]) -> f64 {
     let mut lanes = [0.0; 8];
     for chunk in values.as_chunks::<8>().0 {
@@ -50,7 +50,7 @@ fn summed(values: &[f64]) -> f64 {
     lanes.iter().sum()
 }
 
-/// Seconds of the fastest of some rounds.
+/// Seconds of the fastest round.
 pub fn best(run: impl FnMut()) -> f64 {
     best_of(ROUNDS, run)
 }

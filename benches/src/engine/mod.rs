@@ -1,6 +1,6 @@
-//! Measurements of the storage engine alone, without SQL and without processes: `data` makes columns and batches of the
-//! workload, `memory` says what the machine can do at most, `codecs` encodes columns, `wal` and `shard` run a shard on a
-//! real disk.
+//! Measurements of the storage engine alone, without SQL and without processes. `data` generates columns and batches of
+//! the workload. `memory` measures the limits of the machine. `codecs` encodes columns, and `wal` and `shard` run a
+//! shard on a real disk.
 
 pub mod codecs;
 mod data;
@@ -16,10 +16,10 @@ use meridian_engine::pace;
 
 use crate::ingest::Error;
 
-/// Registered buffers of the executor, as a node has them.
+/// Registered buffers of the executor, the same as in a node.
 const IO_MEMORY_BYTES: usize = 1 << 20;
 
-/// Runs a measurement on a shard's kind of executor, on this thread.
+/// Runs a measurement on this thread, on the same kind of executor as a shard has.
 fn on_executor<T>(measure: impl Future<Output = Result<T, Error>>) -> Result<T, Error> {
     let executor = LocalExecutorBuilder::new(Placement::Unbound)
         .io_memory(IO_MEMORY_BYTES)

@@ -1,5 +1,6 @@
-//! One shard on a real disk: rows written, flushed, compressed and scanned in a second, beside what memory gives in the
-//! same run. Every scan's rows are counted and summed, and compared with what was written.
+//! Measures one shard on a real disk: rows per second for writing, flushing, compressing and scanning, compared with
+//! the memory bandwidth in the same run. The rows of every scan are counted and summed, and compared with the rows that
+//! were written.
 
 use std::path::Path;
 use std::time::{Duration, Instant};
@@ -9,8 +10,8 @@ use arrow::datatypes::Float64Type;
 use bytes::Bytes;
 use futures::StreamExt;
 use meridian_engine::{
-    Bound, ChunkSpec, CompressOutcome, CompressionOrder, OrderBy, Scan, Shard, ShardOptions, SortKey, Value, Write,
-    WriteMode,
+    Bound, ChunkSpec, CompressOutcome, CompressionOrder, OrderBy, Scan, Settled, Shard, ShardOptions, SortKey, Value,
+    Write, WriteMode,
 };
 use meridian_proto::rows::encode_rows;
 use meridian_proto::schema::TableSchema;
@@ -26,21 +27,21 @@ use crate::ingest::Error;
 use crate::report::Figure;
 use crate::tsbs::{HostRows, Workload};
 
-/// Rows of one write: what a gateway sends at once.
+/// Rows in one write, the same as a gateway sends at once.
 const WRITE_ROWS: usize = 8192;
-/// Writes in flight: a connection sends the next piece while one is on its way to the disk.
+/// Writes in flight. A connection sends further pieces while earlier ones are being written.
 const WRITES_AT_ONCE: usize = 4;
 const BATCH_ROWS: usize = 8192;
-/// So that flushes come only when they are measured.
+/// Memory for rows, large enough that nothing is flushed before it is measured.
 const MEMORY_BYTES: usize = 8 << 30;
-/// What flushing makes of a load that streams in: segments that lie side by side in time.
+/// Number of flushes. They leave segments of successive times, as a continuous load does.
 const FLUSHES: usize = 4;
 const SCAN_ROUNDS: usize = 5;
 const NEVER: Duration = Duration::from_secs(1 << 30);
-/// Later than every commit of a measurement.
+/// A snapshot above every commit of a measurement.
 const SNAPSHOT: Ts = Ts(1 << 60);
 
-/// The only chunk of a measurement.
+/// The chunk on which everything is measured.
 pub struct TestChunk {
     id: ChunkId,
     epoch: Epoch,
@@ -59,7 +60,7 @@ impl TestChunk {
     }
 }
 
-/// One source of writes, each a transaction of its own.
+/// A source of writes, each of which is a transaction of its own.
 pub struct Producer {
     id: ProducerId,
     sequence: u64,
@@ -77,18 +78,19 @@ impl Producer {
             chunk: chunk.id,
             epoch: chunk.epoch,
             transaction: TransactionId { producer: self.id, sequence: Sequence(self.sequence) },
-            low_water: Sequence(self.sequence.saturating_sub(WRITES_AT_ONCE as u64)),
+            settled: Settled { below: Sequence(self.sequence.saturating_sub(WRITES_AT_ONCE as u64)), open: Vec::new() },
             piece: 0,
             command: CommandId(0),
             snapshot: Ts(1),
             schema_version: SchemaVersion(1),
             mode: WriteMode::OnePhase,
             rows,
+            deleted: None,
         }
     }
 }
 
-/// Writes the workload into a new folder below `folder` and measures every step.
+/// Writes the workload into a new folder in `folder`, and measures every step.
 pub fn run(folder: &Path, workload: Workload) -> Result<Vec<Figure>, Error> {
     let folder = tempfile::tempdir_in(folder)?;
     let limits = Limits::measure();
@@ -136,14 +138,14 @@ async fn measure(directory: &Path, workload: Workload, limits: &Limits) -> Resul
     Ok(figures)
 }
 
-/// The rows of the workload on their way, in as many parts as there are flushes.
+/// The encoded rows of the workload, in one part for each flush.
 fn pieces(workload: Workload) -> Result<Vec<Vec<Bytes>>, Error> {
     let encoded: Vec<Bytes> =
         batches(workload, WRITE_ROWS).map(|batch| encode_rows(&batch)).collect::<Result<_, _>>()?;
     Ok(encoded.chunks(encoded.len().div_ceil(FLUSHES)).map(<[Bytes]>::to_vec).collect())
 }
 
-/// Seconds until all are durable.
+/// Writes all pieces. Returns the seconds until they are durable.
 async fn write(shard: &Shard, chunk: &TestChunk, mut producer: Producer, pieces: Vec<Bytes>) -> Result<f64, Error> {
     let writes: Vec<_> = pieces.into_iter().map(|rows| producer.next(chunk, rows)).collect();
     let started = Instant::now();
@@ -154,7 +156,7 @@ async fn write(shard: &Shard, chunk: &TestChunk, mut producer: Producer, pieces:
     Ok(started.elapsed().as_secs_f64())
 }
 
-/// A scan of the measurement and what it must find.
+/// A scan to measure, with its expected result.
 struct Question {
     name: &'static str,
     columns: Vec<usize>,
@@ -162,7 +164,7 @@ struct Question {
     expected: Found,
 }
 
-/// Rows within the question's time, and the sum of `usage_user` over them.
+/// The number of rows in the scan's time range, and the sum of `usage_user` over them.
 #[derive(Clone, Copy, Debug, Default)]
 struct Found {
     rows: u64,
@@ -170,16 +172,16 @@ struct Found {
 }
 
 impl Found {
-    /// Doubles are added in another order.
+    /// Whether two results agree. Sums may differ slightly, since doubles are added in another order.
     fn is_same(self, other: Self) -> bool {
         self.rows == other.rows && (self.sum - other.sum).abs() <= 1e-9 * other.sum.abs()
     }
 }
 
-/// What one scan did.
+/// The result of one scan.
 struct Pass {
     found: Found,
-    /// Rows handed out, those outside the bounds included.
+    /// Rows that the scan returned, including those outside its bounds.
     rows: u64,
     bytes: usize,
 }
@@ -214,7 +216,7 @@ async fn scans(
 
 fn questions(chunk: &TestChunk, workload: Workload) -> Vec<Question> {
     let all = expected(workload, 0, workload.steps);
-    // A twelfth in the middle: two hours of a day.
+    // One twelfth of the time, in the middle: two hours of a day.
     let (start, end) = (workload.steps / 2, workload.steps / 2 + (workload.steps / 12).max(1));
     let bound = Bound { column: TIME, min: Some(Value::Int(time_of(start))), max: Some(Value::Int(time_of(end) - 1)) };
     let every = (0..chunk.schema.columns.len()).collect();

@@ -1,5 +1,5 @@
-//! Appends to a shard's log by several writers at once, which share group commits, beside what the disk itself does: a
-//! loop of writes, each followed by fdatasync, into a file of the same kind.
+//! Measures appends to a shard's log by several concurrent writers, which share group commits. For comparison, a plain
+//! loop of writes, each followed by fdatasync, runs on a file of the same kind.
 
 use std::fs::OpenOptions;
 use std::os::unix::fs::{FileExt, OpenOptionsExt};
@@ -21,14 +21,14 @@ use crate::ingest::Error;
 use crate::report::{Figure, percentile};
 use crate::tsbs::Workload;
 
-/// Writers at once.
+/// Numbers of concurrent writers.
 const WRITERS: [u32; 3] = [1, 8, 64];
-/// So that nothing is flushed while it is measured.
+/// Memory for rows, large enough that nothing is flushed during the measurement.
 const MEMORY_BYTES: usize = 4 << 30;
-/// Of the plain file, which is written round and round: as large as a file of the log.
+/// Size of the plain file, which is overwritten in a loop. It is as large as a log file.
 const FILE_BYTES: usize = 64 << 20;
 
-/// Appends of `batch_rows` rows for `time` each, in a new folder below `folder`.
+/// Measures appends of `batch_rows` rows, for `time` with each number of writers, in a new folder in `folder`.
 pub fn run(folder: &Path, batch_rows: usize, time: Duration) -> Result<Vec<Figure>, Error> {
     let folder = tempfile::tempdir_in(folder)?;
     let workload = Workload { hosts: batch_rows.max(1) as u32, steps: 1, decimals: 2, seed: 1 };
@@ -51,7 +51,7 @@ pub fn run(folder: &Path, batch_rows: usize, time: Duration) -> Result<Vec<Figur
     Ok(figures)
 }
 
-/// Microseconds of each append, sorted, and how long all took together.
+/// Latencies of all appends in microseconds, sorted, and the total time.
 struct Appends {
     latencies: Vec<f64>,
     seconds: f64,
@@ -73,7 +73,7 @@ impl Appends {
     }
 }
 
-/// The shard acknowledges each append when it is durable; every writer sends its next one then.
+/// Measures the appends of concurrent writers. Each writer sends its next append when the last one is durable.
 async fn append(directory: &Path, rows: Bytes, writers: u32, time: Duration) -> Result<Appends, Error> {
     let options = ShardOptions {
         memtable_bytes_max: MEMORY_BYTES,
@@ -103,7 +103,7 @@ async fn append(directory: &Path, rows: Bytes, writers: u32, time: Duration) -> 
     Ok(Appends { latencies, seconds })
 }
 
-/// Writes of as many blocks as one append takes, each synced.
+/// Measures synced writes of as many blocks as one append takes.
 fn sync_loop(folder: &Path, append_bytes: usize, time: Duration) -> Result<Appends, Error> {
     let path = folder.join("plain");
     let file = OpenOptions::new().write(true).create(true).truncate(true).custom_flags(libc::O_DIRECT).open(&path)?;

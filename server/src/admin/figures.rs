@@ -1,4 +1,4 @@
-//! What the parts of the process count, collected when somebody asks.
+//! The figures that the parts of the process count. They are collected when somebody asks for them.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -7,14 +7,14 @@ use std::sync::{Arc, OnceLock};
 type Reading = Pin<Box<dyn Future<Output = Figures> + Send>>;
 type Read = Box<dyn Fn(Figures) -> Reading + Send + Sync>;
 
-/// Parts that can be asked for figures, one per role of the process; they come up one after the other.
+/// The parts that provide figures, one per role of the process. They are added as the roles start.
 #[derive(Clone, Default)]
 pub struct Sources {
     access: Arc<OnceLock<Read>>,
     data: Arc<OnceLock<Read>>,
 }
 
-/// Everything `/metrics` shows, at one moment.
+/// All values of `/metrics`, read at one moment.
 #[derive(Clone, Debug, Default)]
 pub struct Figures {
     pub connections_open: u64,
@@ -56,16 +56,16 @@ pub struct ShardFigures {
 }
 
 impl Sources {
-    /// `read` adds the access node's figures to those it is given.
+    /// Sets the source of the access node's figures. `read` adds them to those that it is given.
     pub fn set_access<F>(&self, read: impl Fn(Figures) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Figures> + Send + 'static,
     {
-        // A role starts once; a second source would only repeat the first.
+        // A role starts only once, so a second source would be the same.
         let _ = self.access.set(Box::new(move |figures| Box::pin(read(figures))));
     }
 
-    /// `read` adds the data node's figures to those it is given.
+    /// Sets the source of the data node's figures. `read` adds them to those that it is given.
     pub fn set_data<F>(&self, read: impl Fn(Figures) -> F + Send + Sync + 'static)
     where
         F: Future<Output = Figures> + Send + 'static,

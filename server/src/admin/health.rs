@@ -1,14 +1,20 @@
-//! Where the process is in its life, as probes see it.
+//! The phase of the process and the troubles of its parts, as health probes see them.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 
-/// Cheap to clone; clones share the phase.
+/// The state of the process for probes. Cheap to clone; all clones share it.
 #[derive(Clone)]
-pub struct Health(Arc<Mutex<Phase>>);
+pub struct Health {
+    phase: Arc<Mutex<Phase>>,
+    data_trouble: Arc<OnceLock<Trouble>>,
+}
+
+/// Returns the reason why a part of the node cannot serve, if there is one.
+type Trouble = Box<dyn Fn() -> Option<String> + Send + Sync>;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Phase {
-    /// On the way up; with what is waited for.
+    /// The node is starting, and waits for this.
     Starting(String),
     Serving,
     Draining,
@@ -16,16 +22,47 @@ pub enum Phase {
 
 impl Default for Health {
     fn default() -> Self {
-        Self(Arc::new(Mutex::new(Phase::Starting("the process starts".to_owned()))))
+        let phase = Arc::new(Mutex::new(Phase::Starting("the process starts".to_owned())));
+        Self { phase, data_trouble: Arc::default() }
     }
 }
 
 impl Health {
     pub fn set(&self, phase: Phase) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = phase;
+        *self.phase.lock().unwrap_or_else(PoisonError::into_inner) = phase;
     }
 
     pub fn phase(&self) -> Phase {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.phase.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    }
+    /// Asks `trouble` at every probe from now on.
+    pub fn watch_data(&self, trouble: impl Fn() -> Option<String> + Send + Sync + 'static) {
+        // A role starts only once, so the cell is still empty.
+        let _ = self.data_trouble.set(Box::new(trouble));
+    }
+
+    /// Why this node cannot serve, as far as it knows by itself.
+    pub fn reason_not_ready(&self) -> Option<String> {
+        match self.phase() {
+            Phase::Starting(waiting) => Some(format!("starting: {waiting}")),
+            Phase::Draining => Some("draining".to_owned()),
+            Phase::Serving => self.data_trouble.get().and_then(|trouble| trouble()),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_node_that_serves_is_not_ready_while_a_part_of_it_is_stuck() {
+        let health = Health::default();
+        health.watch_data(|| Some("shard 1 does not answer".to_owned()));
+        assert_eq!(health.reason_not_ready().as_deref(), Some("starting: the process starts"));
+        health.set(Phase::Serving);
+        assert_eq!(health.reason_not_ready().as_deref(), Some("shard 1 does not answer"));
+        health.set(Phase::Draining);
+        assert_eq!(health.reason_not_ready().as_deref(), Some("draining"));
     }
 }

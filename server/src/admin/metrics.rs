@@ -7,7 +7,7 @@ use prometheus::{
 use super::figures::{Figures, ShardFigures};
 use crate::version::Version;
 
-/// Of the text form, version 0.0.4.
+/// Content type of Prometheus' text format, version 0.0.4.
 pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 
 type Metric = (&'static str, &'static str, fn(&Figures) -> u64);
@@ -59,7 +59,7 @@ const SHARD_COUNTERS: &[ShardMetric] = &[
     }),
 ];
 
-/// The whole answer of `/metrics`.
+/// The complete response of `/metrics`.
 pub fn render(figures: &Figures) -> prometheus::Result<String> {
     let registry = Registry::new();
     add_build(&registry)?;
@@ -103,7 +103,7 @@ fn add_gauge(registry: &Registry, name: &str, help: &str, value: u64) -> prometh
     registry.register(Box::new(gauge))
 }
 
-/// The usual process metrics, by their usual names, as far as /proc tells them.
+/// Adds the usual process metrics under their usual names, as far as /proc provides them.
 fn add_process(registry: &Registry) -> prometheus::Result<()> {
     let Some(process) = Process::read() else { return Ok(()) };
     let cpu = Gauge::new("process_cpu_seconds_total", "User and system CPU time.")?;
@@ -122,7 +122,7 @@ struct Process {
 }
 
 impl Process {
-    /// From `/proc/self/stat` (proc(5)); `None` where there is none.
+    /// Reads `/proc/self/stat` (proc(5)); `None` if it does not exist.
     fn read() -> Option<Self> {
         let stat = std::fs::read_to_string("/proc/self/stat").ok()?;
         // The second field is the name in parentheses and may hold spaces.

@@ -1,6 +1,6 @@
 //! The admin port: health, metrics and version over HTTP.
 //!
-//! `health` is what the node says of itself, `figures` what its parts count, `metrics` their form.
+//! `health` has the state of the node, `figures` the values that its parts count, and `metrics` their text format.
 
 mod figures;
 mod health;
@@ -24,19 +24,20 @@ pub use health::{Health, Phase};
 use crate::failure::Failure;
 use crate::version::Version;
 
-/// A node that cannot get a timestamp in this time cannot serve a statement in time either.
+/// Timeout for the timestamp that a readiness probe asks for. A node that gets none in this time could not serve a
+/// statement either.
 const QUORUM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What the handlers look at.
+/// The state that the handlers use.
 #[derive(Clone)]
 pub struct Admin {
     pub health: Health,
-    /// Asked for a timestamp: the answer proves a leader with a quorum.
+    /// Client for the timestamp of a readiness probe. An answer proves that there is a leader with a quorum.
     pub meta: MetaClient,
     pub sources: Sources,
 }
 
-/// Serves until the process ends: probes are answered also while it drains.
+/// Serves the port until the process ends, so that probes get answers during a shutdown, too.
 pub fn start(listener: std::net::TcpListener, admin: Admin) -> Result<(), Failure> {
     let listener = tokio::net::TcpListener::from_std(listener)
         .map_err(|error| Failure::failed(format!("could not listen for HTTP: {error}")))?;
@@ -78,14 +79,11 @@ async fn version() -> Response {
 
 impl Admin {
     async fn reason_not_ready(&self) -> Option<String> {
-        match self.health.phase() {
-            Phase::Starting(waiting) => Some(format!("starting: {waiting}")),
-            Phase::Draining => Some("draining".to_owned()),
-            Phase::Serving => {
-                let answer = self.meta.timestamp(Instant::now() + QUORUM_TIMEOUT).await;
-                answer.err().map(|refusal| format!("no quorum: {refusal}"))
-            }
+        if let Some(reason) = self.health.reason_not_ready() {
+            return Some(reason);
         }
+        let answer = self.meta.timestamp(Instant::now() + QUORUM_TIMEOUT).await;
+        answer.err().map(|refusal| format!("no quorum: {refusal}"))
     }
 }
 

@@ -132,7 +132,7 @@ impl ClusterArgs {
         Instant::now() + Duration::from_secs(self.timeout)
     }
 
-    /// Names the addresses asked: the usual mistake is the wrong one.
+    /// A failure that names the addresses asked, since a wrong address is the usual mistake.
     fn failure(&self, what: &str, refusal: &Refusal) -> Failure {
         Failure::failed(format!("could not {what} at {}: {refusal}", self.cluster.join(", ")))
     }
@@ -151,7 +151,7 @@ impl ClusterArgs {
                 .and_then(|response| response.map_err(Refusal::from_status));
             match response {
                 Ok(response) => return Ok(response.into_inner()),
-                // A node that has only just opened its port serves a moment later.
+                // A node that has just opened its port begins to serve a moment later.
                 Err(Refusal::Unavailable(_)) if tokio::time::Instant::now() + INIT_PAUSE < deadline => {
                     tokio::time::sleep(INIT_PAUSE).await;
                 }
@@ -165,7 +165,7 @@ impl ClusterArgs {
         status.map_err(|refusal| self.failure("ask for the status", &refusal))
     }
 
-    /// Removes the node that is meant, and says which one that was.
+    /// Removes the node with this name or id, and returns a description of it.
     async fn remove(&self, meant: &str) -> Result<String, Failure> {
         let (id, told) = match meant.parse::<u64>() {
             Ok(id) => (id, format!("node {id}")),
@@ -183,7 +183,7 @@ impl ClusterArgs {
     }
 }
 
-/// Id of the only node of that name, and what to call it.
+/// The id and a description of the only node with this name.
 fn find_by_name(nodes: &[&wire::Node], name: &str) -> Result<(u64, String), String> {
     let tell = |node: &wire::Node| format!("{} node {} (id {})", role_name(node), node.name, node.id);
     let mut named = nodes.iter().filter(|node| node.name == name);
@@ -202,7 +202,7 @@ fn find_by_name(nodes: &[&wire::Node], name: &str) -> Result<(u64, String), Stri
 }
 
 fn nearest_name<'a>(nodes: &[&'a wire::Node], name: &str) -> Option<&'a str> {
-    // Below it, two names have little in common.
+    // Names with a lower similarity have little in common.
     const SIMILARITY_MIN: f64 = 0.7;
     let likeness = |node: &&'a wire::Node| {
         let (known, asked) = (node.name.to_lowercase(), name.to_lowercase());
@@ -212,10 +212,10 @@ fn nearest_name<'a>(nodes: &[&'a wire::Node], name: &str) -> Option<&'a str> {
     best.filter(|(likeness, _)| *likeness >= SIMILARITY_MIN).map(|(_, name)| name)
 }
 
-/// Between two attempts to create a cluster on a node that comes up.
+/// Pause between two attempts to create a cluster on a node that is starting.
 const INIT_PAUSE: std::time::Duration = std::time::Duration::from_millis(50);
 
-/// Runs one question on a runtime of its own.
+/// Runs one request on its own runtime.
 fn block_on<T>(question: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
@@ -328,6 +328,8 @@ fn role_name(node: &wire::Node) -> &'static str {
 fn state_name(node: &wire::Node) -> &'static str {
     match wire::NodeState::try_from(node.state) {
         Ok(wire::NodeState::Live) => "live",
+        // The node has joined, and its first process is still starting.
+        Ok(wire::NodeState::Dead) if node.incarnation == 0 => "starting",
         Ok(wire::NodeState::Dead) => "dead",
         Ok(wire::NodeState::Draining) => "draining",
         _ => "unknown",
@@ -344,6 +346,16 @@ mod tests {
 
     fn node(id: u64, role: wire::NodeRole, name: &str) -> wire::Node {
         wire::Node { id, role: role.into(), name: name.to_owned(), ..wire::Node::default() }
+    }
+
+    #[test]
+    fn a_node_that_was_never_heard_of_is_not_called_dead() {
+        let dead = |incarnation| {
+            let state = wire::NodeState::Dead.into();
+            wire::Node { state, incarnation, ..node(2, wire::NodeRole::Data, "dn1") }
+        };
+        assert_eq!(state_name(&dead(0)), "starting");
+        assert_eq!(state_name(&dead(1)), "dead");
     }
 
     #[test]

@@ -1,4 +1,4 @@
-//! `meridian config`: what the node would run with, and where each value came from.
+//! `meridian config`: shows the configuration with which the node would run, and the source of each value.
 
 use clap::Subcommand;
 use serde_json::json;
@@ -62,7 +62,7 @@ fn show(settings: &Settings, output: OutputArgs, origin: bool) -> Result<(), Fai
     print_line(&as_file(settings))
 }
 
-/// The settings as a config file that means the same.
+/// The settings in the form of an equivalent configuration file.
 fn as_file(settings: &Settings) -> String {
     let mut text = String::new();
     let mut section_before = "";

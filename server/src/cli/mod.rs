@@ -79,7 +79,7 @@ pub struct OutputArgs {
 }
 
 impl Cli {
-    /// The command line. Where help or the version was asked for, prints that and ends the process.
+    /// Parses the command line. If help or the version was asked for, prints it and ends the process.
     pub fn read() -> Result<Self, Failure> {
         Self::try_parse().map_err(|error| match error.kind() {
             ErrorKind::DisplayHelp
@@ -101,7 +101,7 @@ impl Cli {
     }
 }
 
-/// A mistake on the command line as one line, without the usage that clap prints behind it.
+/// Turns an error of the command line into one line, without the usage that clap adds.
 fn told(error: &clap::Error) -> Failure {
     let text = error.render().to_string();
     let said = text.split("\n\nUsage:").next().unwrap_or_default();
@@ -120,7 +120,7 @@ pub fn print_json(document: &serde_json::Value) -> Result<(), Failure> {
     print_line(&format!("{document:#}"))
 }
 
-/// Prints a line on stdout. A closed pipe (`| head`) is the reader's wish, not a failure.
+/// Prints a line on stdout. A closed pipe (`| head`) is no failure: the reader has seen enough.
 pub fn print_line(line: &str) -> Result<(), Failure> {
     use std::io::Write;
     match writeln!(std::io::stdout().lock(), "{line}") {

@@ -73,7 +73,7 @@ pub fn run(args: StartArgs) -> Result<(), Failure> {
 }
 
 impl ConfigArgs {
-    /// The settings with these flags on top.
+    /// The settings, with these flags as the topmost layer.
     pub fn settings(&self) -> Result<Settings, Failure> {
         let mut sources = Sources::from_environment();
         if self.config.is_some() {

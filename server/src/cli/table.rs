@@ -1,4 +1,4 @@
-//! Text tables for terminals: a header, a rule, rows; numbers to the right.
+//! Text tables for terminals: a header, a line, and rows, with numbers aligned to the right.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! The list of keys: name, form, default, meaning. `config show` and the error texts follow it.
+//! The list of keys: name, form, default and meaning. `config show` and error messages use it.
 
 /// One key of the configuration.
 #[derive(Debug)]
@@ -31,7 +31,7 @@ pub enum Form {
 const ROLES: &[&str] = &["all", "access", "data"];
 const LOG_FORMATS: &[&str] = &["pretty", "json"];
 
-/// Every key there is.
+/// All keys.
 pub const KEYS: &[Key] = &[
     Key {
         name: "node.name",
@@ -70,6 +70,19 @@ pub const KEYS: &[Key] = &[
         form: Form::Bytes,
         default: "128MiB",
         meaning: "memory for long messages of all SQL clients; a message that it cannot hold is refused",
+    },
+    Key {
+        name: "sql.certificate",
+        form: Form::Path,
+        default: "",
+        meaning: "PEM file with the certificate for TLS, and those that signed it; empty: no TLS",
+    },
+    Key { name: "sql.key", form: Form::Path, default: "", meaning: "PEM file with the key of sql.certificate" },
+    Key {
+        name: "sql.access_rules",
+        form: Form::Path,
+        default: "",
+        meaning: "file in the form of pg_hba.conf; empty: this machine is trusted, all others need a password",
     },
     Key { name: "cluster.listen", form: Form::Address, default: "127.0.0.1:5435", meaning: "node to node" },
     Key {
@@ -159,14 +172,14 @@ pub const KEYS: &[Key] = &[
     },
 ];
 
-/// The key of that name.
+/// The key with this name.
 pub fn find(name: &str) -> Option<&'static Key> {
     KEYS.iter().find(|key| key.name == name)
 }
 
-/// The key that was probably meant.
+/// The most similar key to a name that does not exist.
 pub fn nearest(name: &str) -> Option<&'static str> {
-    // Below it, two names have little more than their section in common.
+    // Names with a lower similarity have little more than their section in common.
     const SIMILARITY_MIN: f64 = 0.7;
     let name = name.to_lowercase();
     let bare = name.rsplit('.').next().unwrap_or(&name);
@@ -174,11 +187,11 @@ pub fn nearest(name: &str) -> Option<&'static str> {
         .map(|key| {
             let own = key.name.rsplit('.').next().unwrap_or(key.name);
             let whole = strsim::jaro_winkler(key.name, &name);
-            // The right key in the wrong section, or without one.
+            // The right key in the wrong section, or without a section.
             let moved = if own == bare { 0.9 } else { 0.0 };
             (whole.max(moved), key.name)
         })
-        // The first of equals.
+        // Among equally similar keys, the first one wins.
         .reduce(|best, next| if next.0 > best.0 { next } else { best })
         .filter(|(similarity, _)| *similarity >= SIMILARITY_MIN)
         .map(|(_, name)| name)

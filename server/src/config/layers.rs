@@ -1,4 +1,5 @@
-//! Flags over environment over file over defaults, key by key, each value with its origin.
+//! Puts the layers of the configuration over one another, key by key: flags, environment, file, defaults. Each value
+//! keeps its origin.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -10,7 +11,7 @@ use toml::de::{DeTable, DeValue};
 use super::keys::{self, Form, KEYS, Key};
 use crate::failure::Failure;
 
-/// Variables of ours that are no keys.
+/// Variables of Meridian that are not configuration keys.
 const OTHER_VARIABLES: &[&str] = &["MERIDIAN_CONFIG", "MERIDIAN_BIN", "MERIDIAN_CLUSTER"];
 
 /// All keys with their values.
@@ -19,7 +20,7 @@ pub struct Settings {
     values: BTreeMap<&'static str, (Value, Origin)>,
 }
 
-/// A value as it was written, its form checked.
+/// A value whose form was checked.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Value {
     Text(String),
@@ -27,7 +28,7 @@ pub enum Value {
     List(Vec<String>),
 }
 
-/// Which layer won.
+/// The layer from which a value comes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Origin {
     Default,
@@ -36,17 +37,17 @@ pub enum Origin {
     Flag(String),
 }
 
-/// The layers, lowest first, the defaults understood.
+/// The layers above the defaults, the lowest first.
 #[derive(Clone, Debug, Default)]
 pub struct Sources {
     pub file: Option<PathBuf>,
     pub variables: Vec<(String, String)>,
-    /// Key, value as text, the flag as the user wrote it.
+    /// Key, value as text, and the flag as the user wrote it.
     pub flags: Vec<(String, String, String)>,
 }
 
 impl Sources {
-    /// The process's environment and the file that it names, if any.
+    /// The environment of the process, and the file that it names, if any.
     pub fn from_environment() -> Self {
         let variables: Vec<_> = std::env::vars_os()
             .filter_map(|(name, value)| Some((name.into_string().ok()?, value.into_string().ok()?)))
@@ -58,7 +59,7 @@ impl Sources {
 }
 
 impl Settings {
-    /// Puts the layers over each other. Every key of every layer is checked, also one that a higher layer hides.
+    /// Combines the layers. Every key of every layer is checked, even if a higher layer overrides it.
     pub fn load(sources: &Sources) -> Result<Self, Failure> {
         let mut settings = Self::defaults()?;
         if let Some(path) = &sources.file {
@@ -112,7 +113,7 @@ impl Settings {
             let first = bare.split('_').next().unwrap_or_default();
             let is_section = KEYS.iter().any(|key| key.name.split('.').next() == Some(first));
             if !bare.contains("__") && !is_section {
-                // Nothing of ours: a test's or a script's own variable.
+                // Not a variable of Meridian, but perhaps of a test or a script.
                 continue;
             }
             let name = bare.replacen("__", ".", 1);
@@ -139,7 +140,7 @@ impl Settings {
         KEYS.iter().filter_map(|key| self.values.get(key.name).map(|(value, origin)| (key, value, origin)))
     }
 
-    /// Where a key's value came from.
+    /// The origin of a key's value.
     pub fn origin(&self, name: &str) -> Origin {
         self.values.get(name).map_or(Origin::Default, |(_, origin)| origin.clone())
     }
@@ -180,7 +181,7 @@ impl fmt::Display for Origin {
 }
 
 impl Value {
-    /// As it is written in the file, numbers with the largest unit that leaves them whole.
+    /// The value as in a file. Numbers get the largest unit in which they are whole.
     pub fn written(&self, form: Form) -> String {
         match (self, form) {
             (Self::Count(count), Form::Bytes) => with_unit(*count, BYTE_UNITS),
@@ -191,7 +192,7 @@ impl Value {
 }
 
 impl fmt::Display for Value {
-    /// As it is written in the file.
+    /// Writes the value as in a file.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Text(text) => write!(f, "{}", toml::Value::String(text.clone())),
@@ -239,7 +240,7 @@ fn from_toml(key: &Key, value: &DeValue<'_>) -> Result<Value, String> {
     }
 }
 
-/// What is said to be wanted where a value has another type.
+/// The expected form, for the error about a value of another type.
 fn wanted(form: Form) -> &'static str {
     match form {
         Form::Text | Form::Address | Form::Path | Form::Choice(_) => "a text",
@@ -262,9 +263,10 @@ fn from_text(key: &Key, text: &str) -> Result<Value, String> {
     let text = text.trim();
     match key.form {
         Form::Text => Ok(Value::Text(text.to_owned())),
-        Form::Path if text.is_empty() => Err("wants a path".to_owned()),
+        // Some files are optional. Their default is no path.
+        Form::Path if text.is_empty() && !key.default.is_empty() => Err("wants a path".to_owned()),
         Form::Path => Ok(Value::Text(text.to_owned())),
-        // Only a key that may be left out has an empty default.
+        // Only an optional key has an empty default.
         Form::Address if text.is_empty() && key.default.is_empty() => Ok(Value::Text(String::new())),
         Form::Address => check_address(text).map(|()| Value::Text(text.to_owned())),
         Form::Addresses => {
@@ -287,7 +289,7 @@ fn from_text(key: &Key, text: &str) -> Result<Value, String> {
 const BYTE_UNITS: &[(&str, u64)] =
     &[("", 1), ("B", 1), ("KiB", 1 << 10), ("MiB", 1 << 20), ("GiB", 1 << 30), ("TiB", 1 << 40)];
 
-/// In milliseconds.
+/// Units of time and their lengths in milliseconds.
 const TIME_UNITS: &[(&str, u64)] = &[("", 1), ("ms", 1), ("s", 1000), ("min", 60_000), ("h", 3_600_000)];
 
 fn with_unit(count: u64, units: &[(&str, u64)]) -> String {
@@ -314,7 +316,7 @@ fn parse_with_unit(text: &str, units: &[(&str, u64)]) -> Option<u64> {
     number.parse::<u64>().ok()?.checked_mul(factor)
 }
 
-/// `host:port`, `[v6]:port`. Names are resolved when they are used.
+/// Checks `host:port` or `[v6]:port`. Host names are resolved only when they are used.
 pub fn check_address(text: &str) -> Result<(), String> {
     let bad = || format!("wants an address such as 127.0.0.1:5433, not \"{text}\"");
     let (host, port) = text.rsplit_once(':').ok_or_else(bad)?;

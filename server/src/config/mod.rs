@@ -1,7 +1,8 @@
-//! A node's configuration: what each key means, where its value came from, and the checked whole.
+//! A node's configuration.
 //!
-//! `keys` is the list of keys, `layers` puts flags over environment over file over defaults, `typed` reads the result
-//! into [`Config`]. A key that is not in the list is an error, wherever it stands.
+//! `keys` is the list of keys. `layers` puts flags over environment over file over defaults, and notes the origin of
+//! each value. `typed` checks the result and turns it into a [`Config`]. A key that is not in the list is an error in
+//! every layer.
 
 mod keys;
 mod layers;

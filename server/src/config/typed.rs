@@ -1,4 +1,4 @@
-//! The settings as the node uses them, checked as a whole.
+//! The settings in the form that the node uses, checked as a whole.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -6,18 +6,23 @@ use std::time::Duration;
 use super::layers::{Origin, Settings};
 use crate::failure::Failure;
 
-/// What a process needs to know before it starts.
+/// The configuration of a process.
 #[derive(Clone, Debug)]
 pub struct Config {
     pub role: Role,
     pub name: String,
     pub data_dir: PathBuf,
     pub sql_listen: String,
-    /// `None`: what `sql_listen` turned out to be.
+    /// Address for SQL that other nodes are told; `None` for the address to which `sql_listen` was bound.
     pub sql_advertise: Option<String>,
     pub sql_memory_bytes: usize,
     pub temporary_bytes_max: u64,
     pub message_bytes_max: usize,
+    /// PEM files for TLS; `None` for no TLS.
+    pub sql_certificate: Option<PathBuf>,
+    pub sql_key: Option<PathBuf>,
+    /// Rules for who may connect, in the form of `pg_hba.conf`.
+    pub access_rules: Option<PathBuf>,
     pub cluster_listen: String,
     pub cluster_advertise: Option<String>,
     pub join: Vec<String>,
@@ -25,12 +30,12 @@ pub struct Config {
     pub heartbeat: Duration,
     pub dead_after: Duration,
     pub admin_listen: String,
-    /// 0: one per core.
+    /// Number of shards; 0 for one per core.
     pub shards: u16,
     pub memtable_bytes_max: usize,
     pub scan_bytes_max: usize,
     pub rewrite_bytes_max: usize,
-    /// 0: nothing is kept.
+    /// Memory for cached pages; 0 for no cache.
     pub page_cache_bytes_max: usize,
     pub memory_wait: Duration,
     pub wal_file_bytes: usize,
@@ -38,18 +43,19 @@ pub struct Config {
     pub log_filter: String,
 }
 
-/// More often, nodes would keep the leader busy; more seldom, nobody would hear of a death in time.
+/// Limits for the heartbeat interval. Shorter ones would keep the leader busy. With longer ones, a node's death would
+/// be noticed too late.
 const HEARTBEAT_MIN: Duration = Duration::from_millis(50);
 const HEARTBEAT_MAX: Duration = Duration::from_secs(60);
 const DEAD_AFTER_MAX: Duration = Duration::from_secs(3600);
-/// A smaller file would be changed with every few commits; of larger ones not even two fit what a restart is to read at
-/// most (512 MiB), and flushes would never end.
+/// Limits for the size of a log file. A smaller file would be replaced after every few commits. Of larger ones, not
+/// even two would fit into what a restart should read at most (512 MiB), and flushes would never end.
 const WAL_FILE_BYTES_MIN: usize = 1 << 20;
 const WAL_FILE_BYTES_MAX: usize = 256 << 20;
 const BLOCK_BYTES: usize = 4096;
-/// As PostgreSQL's names.
+/// Longest name of a node, the same as for PostgreSQL's names.
 const NAME_BYTES_MAX: usize = 63;
-/// Longer than that, clients and the nodes between have given up.
+/// Longest wait for memory. Clients and intermediate nodes give up before that.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +72,7 @@ pub enum LogFormat {
 }
 
 impl Config {
-    /// Reads the settings and checks what no single key can say.
+    /// Reads the settings, and checks the rules that concern several keys.
     pub fn from_settings(settings: &Settings) -> Result<Self, Failure> {
         let config = Self {
             role: Role::from_name(&settings.text("node.role")),
@@ -77,6 +83,9 @@ impl Config {
             sql_memory_bytes: sql_memory(settings)?,
             temporary_bytes_max: settings.count("sql.temporary_files"),
             message_bytes_max: number(settings, "sql.message_memory")?,
+            sql_certificate: path(settings, "sql.certificate"),
+            sql_key: path(settings, "sql.key"),
+            access_rules: path(settings, "sql.access_rules"),
             cluster_listen: settings.text("cluster.listen"),
             cluster_advertise: Some(settings.text("cluster.advertise")).filter(|address| !address.is_empty()),
             join: settings.list("cluster.join"),
@@ -156,6 +165,11 @@ impl Config {
     }
 }
 
+/// `None` for an empty value.
+fn path(settings: &Settings, key: &str) -> Option<PathBuf> {
+    Some(settings.text(key)).filter(|path| !path.is_empty()).map(PathBuf::from)
+}
+
 impl Role {
     fn from_name(name: &str) -> Self {
         match name {
@@ -182,7 +196,7 @@ impl Role {
     }
 }
 
-/// A quarter of the machine unless said.
+/// Memory for SQL; a quarter of the machine's memory by default.
 fn sql_memory(settings: &Settings) -> Result<usize, Failure> {
     match number(settings, "sql.memory")? {
         0 => Ok(machine_memory_bytes() / 4),

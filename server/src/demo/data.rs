@@ -1,18 +1,18 @@
-//! What the demo loads: nycflights13, carried by the binary, and the tables for it.
+//! The data of the demo: nycflights13, which is part of the binary, and the tables for it.
 
-/// A table with its content.
+/// A table with its data.
 pub struct Dataset {
     pub table: &'static str,
     pub rows: u64,
-    /// Of the CSV text.
+    /// Size of the CSV text.
     pub bytes: u64,
-    /// zstd over CSV with a header line; `NA` is NULL.
+    /// CSV text with a header line, compressed with zstd. `NA` stands for NULL.
     pub compressed: &'static [u8],
-    /// CREATE TABLE, and for a hypertable what makes it one.
+    /// The statements that create the table, and turn it into a hypertable if it is one.
     pub statements: &'static [&'static str],
 }
 
-/// Reference tables first: the rest refers to them.
+/// The data sets. Reference tables come first, since the others refer to them.
 pub const DATASETS: &[Dataset] = &[
     Dataset {
         table: "airlines",
@@ -72,7 +72,7 @@ pub const DATASETS: &[Dataset] = &[
 ];
 
 impl Dataset {
-    /// The CSV text, decompressed while it is read.
+    /// Reads the CSV text, decompressing it on the fly.
     pub fn reader(&self) -> std::io::Result<impl std::io::Read + use<>> {
         zstd::stream::read::Decoder::new(self.compressed)
     }

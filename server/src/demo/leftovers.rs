@@ -1,32 +1,32 @@
-//! Folders of demos that were killed: their nodes died with them, their files did not. A demo holds a lock in its folder
-//! as long as it lives, so the next one knows which folders are nobody's.
+//! Removes the folders of demos that were killed. Their nodes ended with them, but their files remain. A running demo
+//! keeps a lock in its folder, so that the next demo recognizes abandoned folders.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-/// Start of the name of a demo's folder.
+/// Prefix of a demo folder's name.
 pub const FOLDER_PREFIX: &str = "meridian-demo-";
 const LOCK_FILE: &str = "demo.lock";
-/// What a running node holds in its own folder.
+/// The lock file of a running node in its own folder.
 const NODE_LOCK_FILE: &str = "lock";
 
-/// Says that the folder's demo lives, until dropped or the process ends, however it ends.
+/// Marks the folder as used. The mark ends when it is dropped or the process ends, in whatever way.
 pub fn hold(folder: &Path) -> io::Result<File> {
     let lock = File::create(folder.join(LOCK_FILE))?;
     lock.try_lock().map_err(io::Error::from)?;
     Ok(lock)
 }
 
-/// Removes the folders of this user's dead demos below `temporary`; answers those that are gone. What cannot be removed
-/// is left to the next one.
+/// Removes the folders of this user's ended demos in `temporary`, and returns their paths. A folder that cannot be
+/// removed is left to the next demo.
 pub fn remove(temporary: &Path) -> Vec<PathBuf> {
     let Ok(entries) = fs::read_dir(temporary) else { return Vec::new() };
     let folders = entries.flatten().filter(|entry| entry.file_name().to_string_lossy().starts_with(FOLDER_PREFIX));
     let mut removed = Vec::new();
     for path in folders.map(|entry| entry.path()) {
-        // Held until the folder is gone: two demos that start at once do not remove one folder.
+        // The lock is kept until the folder is removed. So two demos that start together do not remove the same folder.
         if is_ours(&path) && take_lock(&path.join(LOCK_FILE)).is_some() && !has_live_node(&path) {
             match fs::remove_dir_all(&path) {
                 Ok(()) => removed.push(path),
@@ -37,14 +37,14 @@ pub fn remove(temporary: &Path) -> Vec<PathBuf> {
     removed
 }
 
-/// A folder and no link to one, and nobody else's.
+/// Whether the path is a real folder, not a link, and belongs to this user.
 fn is_ours(path: &Path) -> bool {
     // SAFETY: only asks who this process is.
     let user = unsafe { libc::geteuid() };
     fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user)
 }
 
-/// The lock, if there is such a file and nobody holds it. A folder without it is one that is just being made.
+/// Takes the lock, if the file exists and is not locked. A folder without the file is just being created.
 fn take_lock(path: &Path) -> Option<File> {
     let lock = OpenOptions::new().read(true).write(true).open(path).ok()?;
     lock.try_lock().is_ok().then_some(lock)

@@ -12,7 +12,7 @@ use super::data::{DATASETS, Dataset};
 use super::sql_error;
 use crate::failure::Failure;
 
-/// Of one CopyData message.
+/// Size of one CopyData message.
 const PIECE_BYTES: usize = 64 << 10;
 
 pub async fn load(client: &Client) -> Result<(), Failure> {
@@ -38,7 +38,7 @@ pub async fn load(client: &Client) -> Result<(), Failure> {
     Ok(())
 }
 
-/// One COPY; answers the rows that the server counted.
+/// Runs one COPY and returns the number of rows that the server counted.
 async fn copy(client: &Client, dataset: &Dataset) -> Result<u64, String> {
     let statement = format!("COPY {} FROM STDIN WITH (FORMAT csv, HEADER true, NULL 'NA')", dataset.table);
     let sink = client.copy_in::<_, Bytes>(&statement).await.map_err(|error| sql_error(&error))?;
@@ -59,7 +59,7 @@ async fn copy(client: &Client, dataset: &Dataset) -> Result<u64, String> {
     rows
 }
 
-/// A bar on a terminal; elsewhere nothing, so that logs stay readable.
+/// A progress bar on a terminal. Elsewhere it is hidden, so that logs stay readable.
 fn progress_bar(dataset: &Dataset) -> ProgressBar {
     let target =
         if std::io::stderr().is_terminal() { ProgressDrawTarget::stderr() } else { ProgressDrawTarget::hidden() };

@@ -1,7 +1,8 @@
-//! `meridian demo`: a cluster of six processes on loopback, real data, five queries, and nothing left behind.
+//! `meridian demo`: runs a cluster of six processes on loopback, loads real data, shows five queries, and removes
+//! everything.
 //!
-//! `data` is what is loaded, `processes` the nodes, `load` the way in, `queries` the way out, `leftovers` what is left of
-//! a demo that was killed, which the next one removes.
+//! `data` has the data sets, `processes` runs the nodes, `load` fills the tables, and `queries` shows results.
+//! `leftovers` removes the files of an earlier demo that was killed.
 
 mod data;
 mod leftovers;
@@ -24,7 +25,7 @@ pub struct DemoArgs {
     exit: bool,
 }
 
-/// How the demo came to its end.
+/// How the demo ended.
 enum End {
     Done,
     /// Ctrl-C or SIGTERM.
@@ -32,7 +33,7 @@ enum End {
 }
 
 pub fn run(args: DemoArgs) -> Result<(), Failure> {
-    // One thread: the nodes die with the thread that started them, and this one lives to the end.
+    // One thread: the nodes are killed when the thread that started them ends, and this one lasts until the end.
     tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -63,7 +64,7 @@ async fn run_until_stopped(exit: bool) -> Result<(), Failure> {
     result.map(|_| ())
 }
 
-/// The demo as its user sees it.
+/// Runs the visible part of the demo.
 async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
     let started = Instant::now();
     println!("Starting 3 access nodes and 3 data nodes in {}", cluster.folder().display());
@@ -84,7 +85,7 @@ async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
     println!(
         "\nLook around:\n\n  psql -h {host} -p {port} -U meridian\n\nThe cluster runs until Ctrl-C, then it is gone."
     );
-    // Ctrl-C ends the wait from outside; a node that dies ends it from inside.
+    // Ctrl-C cancels this wait from outside. It ends by itself only when a node dies.
     Err(cluster.first_to_die().await)
 }
 
@@ -97,12 +98,12 @@ async fn connect(address: &str) -> Result<tokio_postgres::Client, Failure> {
         .connect(tokio_postgres::NoTls)
         .await
         .map_err(|error| Failure::failed(format!("could not connect to {address}: {}", sql_error(&error))))?;
-    // It ends with the client; what breaks it reaches the client's calls.
+    // The task ends with the client. An error of the connection also reaches the client's calls.
     tokio::spawn(connection);
     Ok(client)
 }
 
-/// A server's error with its code, or what the driver says.
+/// The server's error with its code, or the driver's own error.
 fn sql_error(error: &tokio_postgres::Error) -> String {
     match error.as_db_error() {
         Some(db) => format!("{} ({})", db.message(), db.code().code()),

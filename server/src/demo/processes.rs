@@ -1,4 +1,4 @@
-//! The demo's nodes: child processes of this binary. They die with this process, however it ends.
+//! The demo's nodes: child processes of this binary. The kernel kills them when this process ends, in whatever way.
 
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
@@ -13,12 +13,12 @@ use crate::failure::Failure;
 
 const ACCESS_NODES: usize = 3;
 const DATA_NODES: usize = 3;
-/// Longest wait until a node listens, and then until the whole cluster serves.
+/// Longest wait for a node to listen, and for the whole cluster to be ready.
 const START_TIMEOUT: Duration = Duration::from_secs(60);
 const POLL_PAUSE: Duration = Duration::from_millis(50);
-/// Time a node has to drain before it is killed.
+/// Time that a node has for its shutdown before it is killed.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// Lines of a dead node's log that are shown.
+/// Number of lines that are shown from a dead node's log.
 const LOG_LINES_SHOWN: usize = 5;
 
 /// The running nodes, access nodes first.
@@ -45,7 +45,7 @@ impl Cluster {
         &self.folder
     }
 
-    /// Address for SQL of the first access node.
+    /// SQL address of the first access node.
     pub fn sql_address(&self) -> String {
         self.nodes.first().map(|node| node.sql.clone()).unwrap_or_default()
     }
@@ -90,11 +90,12 @@ impl Cluster {
         let mut line = String::new();
         if let Some(stdout) = stdout {
             let mut lines = BufReader::new(stdout);
-            // An end without a line is a node that ended: `explain` shows its last words.
+            // An end of the stream without a line means that the node has ended. `explain` then shows the end of its
+            // log.
             let read = tokio::time::timeout(START_TIMEOUT, lines.read_line(&mut line)).await;
             read.map_err(|_| Failure::failed(format!("{name} does not come up")))?
                 .map_err(|error| Failure::failed(format!("{name}: {error}")))?;
-            // Whatever else it prints goes nowhere, and must not fill the pipe.
+            // Further output is discarded. Otherwise it would fill the pipe and block the node.
             tokio::spawn(async move { tokio::io::copy(&mut lines, &mut tokio::io::sink()).await });
         }
         let announced: Value =
@@ -139,7 +140,7 @@ impl Cluster {
         }
     }
 
-    /// Waits for a node that ends by itself, which none should.
+    /// Waits until a node ends by itself, which should not happen.
     pub async fn first_to_die(&mut self) -> Failure {
         let waits = self.nodes.iter_mut().map(|node| {
             Box::pin(async {
@@ -151,7 +152,7 @@ impl Cluster {
         futures::future::select_all(waits).await.0
     }
 
-    /// Adds the last words of nodes that ended to a failure.
+    /// Adds the end of the logs of dead nodes to a failure.
     pub fn explain(&mut self, failure: Failure) -> Failure {
         let mut line = failure.to_string();
         for node in &mut self.nodes {
@@ -165,7 +166,7 @@ impl Cluster {
         Failure::failed(line)
     }
 
-    /// Ends every node: asks, waits, kills. Data nodes last, for access nodes still have answers to flush.
+    /// Ends all nodes: sends SIGTERM, waits, then kills those that remain.
     pub async fn stop(mut self) {
         for node in &self.nodes {
             node.signal(libc::SIGTERM);
@@ -173,7 +174,7 @@ impl Cluster {
         let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
         for node in &mut self.nodes {
             if tokio::time::timeout_at(deadline, node.child.wait()).await.is_err() {
-                // Kills by the child's own id and reaps it; an error means that it is gone already.
+                // `kill` uses the child's own id and reaps the process. An error means that it has already ended.
                 let _ = node.child.kill().await;
             }
         }
@@ -182,7 +183,7 @@ impl Cluster {
 
 impl Node {
     fn signal(&self, signal: libc::c_int) {
-        // `id` is the child's as long as nobody has waited for it: it cannot be another process's.
+        // The id belongs to the child until somebody has waited for it, so it cannot be another process's.
         let Some(id) = self.child.id().and_then(|id| libc::pid_t::try_from(id).ok()) else { return };
         // SAFETY: `kill` touches no memory of ours.
         unsafe { libc::kill(id, signal) };
@@ -191,7 +192,7 @@ impl Node {
 
 fn own_binary() -> std::io::Result<Command> {
     let mut command = Command::new(std::env::current_exe()?);
-    // The user's own configuration is for the user's own node.
+    // The user's own configuration must not affect the demo's nodes.
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("MERIDIAN_") {
             command.env_remove(name);
@@ -207,20 +208,21 @@ fn node_command(role: &str, name: &str, join: &[String], folder: &Path, log: &Pa
     for flag in ["--sql-listen", "--cluster-listen", "--admin-listen"] {
         command.args([flag, "127.0.0.1:0"]);
     }
-    // Three data nodes share this machine.
+    // Three data nodes share the cores of this machine.
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     command.args(["--shards", &(cores / DATA_NODES).clamp(1, 4).to_string()]);
     if !join.is_empty() {
         command.args(["--join", &join.join(",")]);
     }
     command.stdout(Stdio::piped()).stderr(std::fs::File::create(log)?).kill_on_drop(true);
-    // A group of its own: Ctrl-C goes to the demo, which ends the nodes in order.
+    // With a process group of their own, the nodes do not receive Ctrl-C. The demo receives it and ends the nodes in
+    // order.
     command.process_group(0);
     die_with_parent(&mut command);
     Ok(command)
 }
 
-/// The kernel kills the child when the thread that started it is gone: also after `kill -9` of the demo.
+/// Lets the kernel kill the child when the thread that started it ends, even after `kill -9` of the demo.
 fn die_with_parent(command: &mut Command) {
     let parent = std::process::id();
     // SAFETY: between fork and exec only system calls that are safe there.
@@ -237,7 +239,7 @@ fn die_with_parent(command: &mut Command) {
     }
 }
 
-/// Asks `/health/ready`: `None` when it is, else the reason.
+/// Asks `/health/ready`. `None` if the node is ready, otherwise its reason.
 async fn probe_ready(address: &str) -> std::io::Result<Option<String>> {
     let mut stream = TcpStream::connect(address).await?;
     stream

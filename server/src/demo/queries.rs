@@ -1,4 +1,5 @@
-//! Five telling queries: each with its rows, its time, and one line on what ran where.
+//! Five queries that show the cluster at work. Each is printed with its rows, its time, and one line about where it
+//! ran.
 
 use std::time::Instant;
 
@@ -55,7 +56,7 @@ ORDER BY since",
     },
 ];
 
-/// Runs a query and prints what it answered.
+/// Runs a query and prints its result.
 pub async fn run(client: &Client, query: &Query) -> Result<(), Failure> {
     let failed = |error: tokio_postgres::Error| Failure::failed(format!("{}: {}", query.title, sql_error(&error)));
     for line in query.sql.lines() {
@@ -88,7 +89,7 @@ fn as_table(messages: &[SimpleQueryMessage]) -> (Table, usize) {
     (table, count)
 }
 
-/// The rows as texts; NULL is empty, as in psql.
+/// The rows as texts. NULL is an empty text, as in psql.
 fn texts(messages: &[SimpleQueryMessage]) -> Vec<Vec<String>> {
     let rows = messages.iter().filter_map(|message| match message {
         SimpleQueryMessage::Row(row) => Some(row),
@@ -97,7 +98,8 @@ fn texts(messages: &[SimpleQueryMessage]) -> Vec<Vec<String>> {
     rows.map(|row| (0..row.len()).map(|column| row.get(column).unwrap_or_default().to_owned()).collect()).collect()
 }
 
-/// One sentence from an EXPLAIN ANALYZE: per table what ran on the data nodes, and how little of it travelled.
+/// Sums up an EXPLAIN ANALYZE in one sentence: for each table, what ran on the data nodes, and how little of it was
+/// sent.
 fn where_it_ran(document: &str) -> String {
     let document: Value = serde_json::from_str(document).unwrap_or_default();
     let mut scans = Vec::new();

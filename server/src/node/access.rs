@@ -1,4 +1,4 @@
-//! The access role: a member of the meta group, and the gateway over it.
+//! The access role: a member of the meta group, and the gateway on top of it.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use meridian_client::cluster::{Cluster, Transactions};
 use meridian_meta::{Bootstrap, Member, MemberOptions};
-use meridian_planner::gateway::{self, Gateway, GatewayOptions};
+use meridian_planner::gateway::pg::WaitingRoom;
+use meridian_planner::gateway::{self, Admission, Gateway, GatewayOptions};
 use meridian_planner::{GatewayContext, StatementResources};
 use meridian_proto::NodeId;
 use meridian_proto::command::{Command, Reply};
@@ -18,13 +19,13 @@ use crate::admin::{Figures, Sources};
 use crate::config::{Config, Role};
 use crate::failure::Failure;
 
-/// One try to get a producer number; tries follow one another until a leader answers.
+/// Timeout for one attempt to get a producer number. Attempts are repeated until a leader answers.
 const PRODUCER_TIMEOUT: Duration = Duration::from_secs(5);
 /// Copies of each chunk of an embedded database.
 const REPLICATION_FACTOR: u16 = 1;
 
 pub struct Access {
-    /// Shared with the figures.
+    /// The member, shared with the figures.
     member: Arc<RwLock<Option<Member>>>,
     node: NodeId,
     gateway: Option<Gateway>,
@@ -34,7 +35,7 @@ impl Access {
     /// Starts the member and waits until it belongs to a cluster.
     pub async fn start(node: &Node) -> Result<Self, Failure> {
         let config = &node.config;
-        // Without anybody to join, a process with both roles is a whole database: it makes its own cluster.
+        // A process with both roles and no cluster to join is a whole database, so it creates its own cluster.
         let bootstrap = if config.role == Role::All && config.join.is_empty() {
             Bootstrap::Init { replication_factor: REPLICATION_FACTOR }
         } else {
@@ -58,12 +59,12 @@ impl Access {
         Ok(Self { member: Arc::new(RwLock::new(Some(member))), node: id, gateway: None })
     }
 
-    /// Takes a producer number for this life of the gateway, and opens SQL.
+    /// Gets a producer number for this start of the gateway, and opens the SQL port.
     pub async fn open_sql(
         &mut self,
         config: &Config,
         cluster: Cluster,
-        listener: std::net::TcpListener,
+        waiting_room: WaitingRoom,
         (temporary_files, temporary_space): (PathBuf, u64),
     ) -> Result<(), Failure> {
         let producer = loop {
@@ -82,11 +83,14 @@ impl Access {
         };
         let context = GatewayContext::new(cluster, transactions, self.node, &resources)
             .map_err(|error| Failure::failed(format!("could not start the gateway: {error}")))?;
-        let listener = tokio::net::TcpListener::from_std(listener)
-            .map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
+        let admission =
+            Admission::load(config.sql_certificate.clone(), config.sql_key.clone(), config.access_rules.clone());
+        let admission = admission.map_err(Failure::failed)?;
+        let listener = waiting_room.close().await;
+        let listener = listener.map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
         let message_bytes_max = config.message_bytes_max;
-        self.gateway =
-            Some(gateway::start(GatewayOptions { message_bytes_max, ..GatewayOptions::new(listener, context) }));
+        let options = GatewayOptions::new(listener, context, admission);
+        self.gateway = Some(gateway::start(GatewayOptions { message_bytes_max, ..options }));
         Ok(())
     }
 
@@ -122,14 +126,14 @@ impl Access {
         });
     }
 
-    /// Takes no more connections and lets running statements answer.
+    /// Accepts no more connections, and lets running statements finish.
     pub async fn close_sql(&mut self) {
         if let Some(gateway) = self.gateway.take() {
             gateway.shutdown().await;
         }
     }
 
-    /// Waits until the member cannot go on.
+    /// Waits until the member cannot continue.
     pub async fn failed(&self) -> Failure {
         match self.member.read().await.as_ref() {
             Some(member) => Failure::failed(member.failed().await),
@@ -144,7 +148,7 @@ impl Access {
     }
 }
 
-/// What a member waits for before it serves.
+/// Describes what a member waits for before it serves.
 fn awaited(node: &Node) -> Result<String, Failure> {
     let config = &node.config;
     Ok(if node.folder.has_member()? {

@@ -1,4 +1,4 @@
-//! The data role: joins the cluster, then opens its shards.
+//! The data role: joins the cluster and then opens its shards.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,10 +16,10 @@ use super::Node;
 use crate::admin::{Figures, ShardFigures, Sources};
 use crate::failure::Failure;
 
-/// One try to join; tries follow one another until the cluster is there.
+/// Timeout for one attempt to join. Attempts are repeated until the cluster answers.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Joins and starts.
+/// Joins the cluster and starts the data node.
 pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
     let (cluster_id, id) = join(node, &cluster).await?;
     let options = DataNodeOptions {
@@ -41,7 +41,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
     DataNode::start(options).await.map_err(Failure::failed)
 }
 
-/// Asks until the cluster answers. The id is the one that the folder holds, or a new one.
+/// Joins the cluster, and repeats this until the cluster answers. The node's id is the one in its folder, or a new one.
 async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Failure> {
     let identity = Folder::lock(&node.folder.data()).and_then(|folder| folder.read()).map_err(Failure::failed)?;
     let shards = match node.config.shards {

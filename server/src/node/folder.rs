@@ -18,20 +18,20 @@ use meridian_meta::log::DiskSpace;
 use crate::config::Role;
 use crate::failure::Failure;
 
-/// Far more than a start writes.
+/// Free space that a start requires. It writes far less.
 const SPACE_BYTES_MIN: u64 = 4 << 20;
 
-/// Statements leave at least half of the space that is free at the start to the data.
+/// Temporary files may take 1 / this part of the space that is free at the start. The rest is left to the data.
 const TEMPORARY_PART: u64 = 2;
 
-/// Held until the process ends.
+/// The data folder, locked until the process ends.
 pub struct DataFolder {
     path: PathBuf,
     _lock: File,
 }
 
 impl DataFolder {
-    /// Creates the folder if need be, and takes it.
+    /// Creates the folder if it is missing, and locks it.
     pub fn open(path: &Path) -> Result<Self, Failure> {
         std::fs::create_dir_all(path).map_err(|error| Failure::path("create data folder", path, &error))?;
         let lock_path = path.join("lock");
@@ -47,14 +47,14 @@ impl DataFolder {
             Err(TryLockError::WouldBlock) => return Err(in_use(path, &mut lock)),
             Err(TryLockError::Error(error)) => return Err(Failure::path("lock data folder", path, &error)),
         }
-        // Better refused here than with half a start behind us.
+        // A full disk is refused here, before the start has written anything.
         check_space(path)?;
         write_owner(&mut lock).map_err(|error| Failure::path("write to data folder", path, &error))?;
         Ok(Self { path: path.to_owned(), _lock: lock })
     }
 
-    /// Refuses a folder that this start does not mean, before any part of it is touched: one part may be fine, and would
-    /// have counted its start before the other one is looked at.
+    /// Refuses a folder of another role or cluster before it writes anything. Otherwise the first half would already
+    /// have counted this start when the second half is refused.
     pub fn check(&self, role: Role) -> Result<(), Failure> {
         let meta = IdentityFile::new(&self.path.join("meta")).read().map_err(Failure::failed)?;
         let data = data_identity::read(&self.data()).map_err(Failure::failed)?;
@@ -74,14 +74,14 @@ impl DataFolder {
         Err(Failure::failed(format!("data folder {path} belongs to {other}, this process was started as role {role}")))
     }
 
-    /// Whether an access node has begun here, or joined.
+    /// Whether the folder has a member of a cluster.
     pub fn has_member(&self) -> Result<bool, Failure> {
         let identity = IdentityFile::new(&self.path.join("meta")).read().map_err(Failure::failed)?;
         Ok(identity.is_some_and(|identity| identity.stage == Stage::Settled))
     }
 
-    /// The folder for what statements do not hold in memory, without what those of an earlier life left, and the bytes that
-    /// they may take of its disk. The folder itself stays: it may be a mount, or a link to another disk.
+    /// The folder for temporary files of statements, and the bytes that they may take. Files of an earlier process are
+    /// removed. The folder itself is kept: it may be a mount or a link to another disk.
     pub fn temporary_files(&self) -> Result<(PathBuf, u64), Failure> {
         let path = self.path.join("sql");
         let failed = |error: std::io::Error| Failure::path("empty folder", &path, &error);
@@ -97,7 +97,7 @@ impl DataFolder {
         Ok((path, space.free_bytes / TEMPORARY_PART))
     }
 
-    /// The member makes its own folder in it.
+    /// The folder itself. The meta member creates its own folder in it.
     pub fn path(&self) -> &Path {
         &self.path
     }
@@ -107,9 +107,9 @@ impl DataFolder {
     }
 }
 
-/// A start counts itself, votes, opens logs; on a disk without room for that it has not begun.
+/// Refuses a disk that is too full for a start, which must count itself, save votes and open logs.
 fn check_space(path: &Path) -> Result<(), Failure> {
-    // A file system that does not tell is tried.
+    // If the file system does not tell its free space, the start is attempted.
     let Ok(space) = DiskSpace::of(path) else { return Ok(()) };
     if space.free_bytes >= SPACE_BYTES_MIN {
         return Ok(());
@@ -129,7 +129,7 @@ fn write_owner(lock: &mut File) -> std::io::Result<()> {
 
 fn in_use(path: &Path, lock: &mut File) -> Failure {
     let mut owner = String::new();
-    // Only for the message; the lock is what counts.
+    // Only needed for the message; the lock itself decides.
     let _ = lock.read_to_string(&mut owner);
     let owner = owner.trim();
     let by = if owner.is_empty() { String::new() } else { format!(" by process {owner}") };

@@ -1,4 +1,4 @@
-//! The server on the cluster port: both services over TCP and, for roles of the same process, over memory.
+//! The server on the cluster port. It offers both services over TCP, and over memory to roles of the same process.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -8,7 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use meridian_client::cluster::LocalListener;
-use meridian_client::cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES};
+use meridian_client::cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX};
 use meridian_proto::Refusal;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -20,28 +20,30 @@ use tonic::transport::server::TcpIncoming;
 
 use crate::failure::Failure;
 
-/// Requests of one connection that run at a time; further ones wait in its own window.
-const STREAMS_PER_CONNECTION_MAX: u32 = 1024;
-/// Time that requests in flight have to end in.
+/// Interval and timeout of HTTP/2 pings. A node that lost power or its network closes no connection. Without pings, its
+/// scans would keep memory and files here for ever.
+const KEEP_ALIVE: Duration = Duration::from_secs(5);
+const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time that requests in flight have to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
 type Answer = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 type Handler = Arc<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
 
-/// The services of a node, told apart by the path. They come up after the port is open; until then their requests are
-/// refused.
+/// The services of a node, selected by the request's path. The port is open before they are added. Until then their
+/// requests are refused.
 #[derive(Clone, Default)]
 pub struct Services(Arc<RwLock<Vec<(&'static str, Handler)>>>);
 
 impl Services {
-    /// From now on `service` answers.
+    /// Adds `service`, which answers from now on.
     pub fn add<S>(&self, service: S)
     where
         S: Service<http::Request<Body>, Response = http::Response<Body>, Error = Infallible>,
         S: NamedService + Clone + Send + Sync + 'static,
         S::Future: Send + 'static,
     {
-        // tonic's services are always ready: `poll_ready` need not be asked.
+        // tonic's services are always ready, so `poll_ready` is not needed.
         let handler: Handler = Arc::new(move |request| Box::pin(service.clone().call(request)));
         self.0.write().unwrap_or_else(PoisonError::into_inner).push((S::NAME, handler));
     }
@@ -77,7 +79,7 @@ impl Service<http::Request<Body>> for Services {
 /// The running server.
 pub struct Grpc {
     stop: CancellationToken,
-    /// A server ended without being told to.
+    /// Cancelled when a server ended without being told to.
     failed: CancellationToken,
     tasks: Vec<JoinHandle<()>>,
 }
@@ -86,7 +88,7 @@ impl Grpc {
     pub fn start(listener: std::net::TcpListener, local: LocalListener, services: Services) -> Result<Self, Failure> {
         let listener = tokio::net::TcpListener::from_std(listener)
             .map_err(|error| Failure::failed(format!("could not listen for other nodes: {error}")))?;
-        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true));
+        let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEP_ALIVE));
         let (stop, failed) = (CancellationToken::new(), CancellationToken::new());
         let over_tcp =
             server().serve_with_incoming_shutdown(services.clone(), incoming, stop.clone().cancelled_owned());
@@ -98,13 +100,13 @@ impl Grpc {
         Ok(Self { stop, failed, tasks })
     }
 
-    /// Waits until the port is no longer served.
+    /// Waits until the port is no longer served because of a failure.
     pub async fn failed(&self) -> Failure {
         self.failed.cancelled().await;
         Failure::failed("the cluster port is no longer served")
     }
 
-    /// Takes no more requests, lets those in flight end, within limits: a watch stream never ends by itself.
+    /// Accepts no more requests, and lets those in flight finish until a timeout. A watch stream never ends by itself.
     pub async fn shutdown(self) {
         self.stop.cancel();
         let deadline = tokio::time::Instant::now() + DRAIN_TIMEOUT;
@@ -134,5 +136,10 @@ fn server() -> Server {
     Server::builder()
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
-        .max_concurrent_streams(STREAMS_PER_CONNECTION_MAX)
+        .max_concurrent_streams(STREAMS_MAX)
+        // Many canceled statements at once are no attack. With h2's default limit of 20, they ended the connection for
+        // all other requests.
+        .http2_max_pending_accept_reset_streams(Some(STREAMS_MAX as usize))
+        .http2_keepalive_interval(Some(KEEP_ALIVE))
+        .http2_keepalive_timeout(Some(KEEP_ALIVE_TIMEOUT))
 }

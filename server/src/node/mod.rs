@@ -1,5 +1,5 @@
-//! A node: what its configuration says, as a process. From bound ports and a locked folder over its roles to an end in
-//! order.
+//! A node: runs a process by its configuration. It binds the ports, locks the folder, starts the roles, and shuts them
+//! down in order.
 
 mod access;
 mod data;
@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::{Channels, Cluster, MetaClient};
+use meridian_planner::gateway::pg::WaitingRoom;
 use serde_json::json;
 use tokio::sync::RwLock;
 
@@ -27,14 +28,15 @@ use grpc::{Grpc, Services};
 use meridian_datanode::DataNode;
 use ports::{Ports, local_address};
 
-/// Of every thread. Plans are walked recursively: 2000 operators x 5 KiB = 10 MiB; what is not used takes no memory.
+/// Stack of every thread. Plans are processed recursively: 2000 operators x 5 KiB = 10 MiB. Unused stack takes no
+/// memory.
 const STACK_BYTES: usize = 32 << 20;
-/// Time that tasks of the runtime have to notice the end.
+/// Time that the runtime's tasks have to end.
 const RUNTIME_END_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Addresses as they turned out: a port 0 has become a port.
+/// The addresses that were bound. A configured port 0 is replaced by the real port.
 struct Addresses {
-    /// Access nodes only.
+    /// Set for access nodes only.
     sql: Option<String>,
     sql_advertised: Option<String>,
     cluster: String,
@@ -42,7 +44,7 @@ struct Addresses {
     admin: String,
 }
 
-/// The parts of a running node. They fill up while it starts.
+/// The parts of a running node. They are added while it starts.
 struct Node {
     config: Config,
     addresses: Addresses,
@@ -53,16 +55,16 @@ struct Node {
     sources: Sources,
     grpc: Option<Grpc>,
     access: Option<Access>,
-    /// Shared with the figures.
+    /// The data node, shared with the figures.
     data: Arc<RwLock<Option<DataNode>>>,
 }
 
-/// Runs a node until it is told to stop.
+/// Runs a node until it is stopped.
 pub fn run(config: Config, json: bool) -> Result<(), Failure> {
     if config.role.has_data() {
         meridian_datanode::probe_io_uring().map_err(Failure::failed)?;
     }
-    // Before the folder: a start that fails here has touched nothing.
+    // The ports are bound before the folder is opened: a start that fails here leaves the folder unchanged.
     let ports = Ports::bind(&config)?;
     let folder = DataFolder::open(&config.data_dir)?;
     folder.check(config.role)?;
@@ -87,7 +89,7 @@ async fn run_until_stopped(config: Config, ports: Ports, folder: DataFolder, jso
     }
     let started = tokio::select! {
         started = node.start(ports) => started,
-        // A stop that comes first finds whatever parts are up.
+        // A stop during the start shuts down the parts that are already running.
         () = stop.next() => return node.drain(stop).await,
     };
     if let Err(failure) = started {
@@ -142,13 +144,14 @@ impl Node {
         }
     }
 
-    /// Starts the roles, the access node's member first: the data node joins through it.
+    /// Starts the roles. The access node's member comes first, since the data node joins through it.
     async fn start(&mut self, ports: Ports) -> Result<(), Failure> {
         let local = self.channels.listen_local(&self.addresses.cluster_advertised);
         self.grpc = Some(Grpc::start(ports.cluster, local, self.services.clone())?);
         let meta = MetaClient::new(self.channels.clone(), self.access_addresses());
         let admin = Admin { health: self.health.clone(), meta, sources: self.sources.clone() };
         crate::admin::start(ports.admin, admin)?;
+        let waiting_room = ports.sql.map(|sql| self.open_waiting_room(sql)).transpose()?;
 
         if self.config.role.has_access() {
             self.access = Some(Access::start(self).await?);
@@ -159,19 +162,28 @@ impl Node {
             let data = data::start(self, cluster.clone()).await?;
             self.services.add(data.service());
             self.channels.set_data_node(&self.addresses.cluster_advertised, data.local());
+            self.health.watch_data(data.trouble());
             *self.data.write().await = Some(data);
             data::set_figures(&self.sources, &self.data, &cluster);
         }
-        if let (Some(access), Some(sql)) = (&mut self.access, ports.sql) {
+        if let (Some(access), Some(waiting_room)) = (&mut self.access, waiting_room) {
             self.health.set(Phase::Starting("SQL to open".to_owned()));
-            access.open_sql(&self.config, cluster, sql, self.folder.temporary_files()?).await?;
+            access.open_sql(&self.config, cluster, waiting_room, self.folder.temporary_files()?).await?;
             access.set_figures(&self.sources);
         }
         self.health.set(Phase::Serving);
         Ok(())
     }
 
-    /// Whom to ask for the meta group: this node's own member, and those it joins.
+    /// Opens the SQL port before the gateway runs. Its clients get the same reason as a probe does.
+    fn open_waiting_room(&self, listener: std::net::TcpListener) -> Result<WaitingRoom, Failure> {
+        let listener = tokio::net::TcpListener::from_std(listener)
+            .map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
+        let health = self.health.clone();
+        Ok(WaitingRoom::open(listener, move || health.reason_not_ready().unwrap_or_default()))
+    }
+
+    /// Addresses for the meta group's client: this node's own member, and the access nodes to join.
     fn access_addresses(&self) -> Vec<String> {
         let own = self.config.role.has_access().then(|| self.addresses.cluster_advertised.clone());
         own.into_iter().chain(self.config.join.iter().cloned()).collect()
@@ -182,7 +194,7 @@ impl Node {
         self.health.set(Phase::Starting(format!("waiting for {what}")));
     }
 
-    /// Waits until a part cannot go on.
+    /// Waits until a part of the node cannot continue.
     async fn failed(&self) -> Failure {
         let access = async {
             match &self.access {
@@ -190,7 +202,7 @@ impl Node {
                 None => std::future::pending().await,
             }
         };
-        // Not under the lock: the figures want it, and the end does.
+        // The lock is released before the wait, since the figures and the shutdown need it.
         let data = self.data.read().await.as_ref().map(DataNode::failed);
         let data = async {
             match data {
@@ -220,7 +232,7 @@ impl Node {
         Ok(())
     }
 
-    /// From the outside in: first no statement comes in any more, last goes what others still ask.
+    /// Stops the parts from the outside in: first the gateway, last the server that other nodes still use.
     async fn shutdown(&mut self) {
         if let Some(access) = &mut self.access {
             access.close_sql().await;
@@ -236,7 +248,7 @@ impl Node {
         }
     }
 
-    /// One line of JSON for whoever started the process.
+    /// Prints one line of JSON for the program that started the process.
     fn announce(&self) -> Result<(), Failure> {
         let line = json!({
             "role": self.config.role.name(),
@@ -249,7 +261,7 @@ impl Node {
         print(&format!("{line}\n"))
     }
 
-    /// What a person who typed `meridian start` wants to know.
+    /// Prints the essentials for a person who typed `meridian start`.
     fn greet(&self) -> Result<(), Failure> {
         let Version { number, .. } = Version::current();
         let folder = self.config.data_dir.display();
@@ -257,8 +269,8 @@ impl Node {
         if let Some(address) = &self.addresses.sql {
             let (host, port) = address.rsplit_once(':').unwrap_or((address, "5433"));
             text.push_str(&format!(
-                "SQL is open on {address}. Database and superuser `meridian` exist; connections are trusted \
-                 (no password), so keep it on loopback.\n\n  psql -h {host} -p {port} -U meridian\n\n"
+                "SQL is open on {address}. Database and superuser `meridian` exist; connections from this machine are \
+                 trusted, all others need a password.\n\n  psql -h {host} -p {port} -U meridian\n\n"
             ));
         }
         text.push_str("Ctrl-C stops it; the data stays.\n");
@@ -276,7 +288,7 @@ impl Node {
     }
 }
 
-/// stdout may be a closed pipe, and a node does not end for that.
+/// Prints to stdout. A closed pipe is no reason to end the node.
 fn print(text: &str) -> Result<(), Failure> {
     let mut stdout = std::io::stdout().lock();
     match stdout.write_all(text.as_bytes()).and_then(|()| stdout.flush()) {

@@ -1,4 +1,5 @@
-//! The addresses of a node, bound before anything else happens: a port in use ends the start with nothing touched.
+//! The listening ports of a node. They are bound before anything else: if a port is in use, the start fails without
+//! having changed anything.
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
@@ -6,7 +7,7 @@ use crate::config::Config;
 use crate::failure::Failure;
 
 pub struct Ports {
-    /// Access nodes only.
+    /// Set for access nodes only.
     pub sql: Option<TcpListener>,
     pub cluster: TcpListener,
     pub admin: TcpListener,
@@ -33,7 +34,7 @@ fn bind(key: &str, address: &str) -> Result<TcpListener, Failure> {
         .to_socket_addrs()
         .map_err(|error| Failure::failed(format!("could not resolve {address} (`{key}`): {error}")))?
         .collect();
-    // Sets SO_REUSEADDR: a restart does not wait for connections of the process before.
+    // `bind` sets SO_REUSEADDR, so a restart need not wait for old connections of the previous process.
     let listener = TcpListener::bind(candidates.as_slice()).map_err(|error| refusal(key, address, &error))?;
     listener
         .set_nonblocking(true)

@@ -1,11 +1,11 @@
-//! How the threads of a node share cores. A shard's thread has work for as long as a scan lasts; whoever serves a client
-//! works for some microseconds and waits again, and each of these turns would stand behind the shard's turn, which is
-//! milliseconds long. So those threads ask the kernel for short turns, which it lets go first, without more processor time
-//! in all.
+//! How the threads of a node share the cores. A shard's thread has work for as long as a scan lasts. A thread that
+//! serves a client works for some microseconds and then waits. Each time it would have to wait for the end of the
+//! shard's time slice, which is milliseconds long. So these threads ask the kernel for short time slices. The kernel
+//! then runs them first, without giving them more processor time in total.
 
 use std::mem;
 
-/// The shortest turn that the scheduler grants, in nanoseconds.
+/// Shortest time slice that the scheduler grants, in nanoseconds.
 const TURN_NS: u64 = 100_000;
 
 /// `struct sched_attr` of its first version (sched_setattr(2)).
@@ -21,8 +21,8 @@ struct Attributes {
     period: u64,
 }
 
-/// Asks for short turns for this thread. Kernels before 6.12 know no such wish and ignore it; one that is refused costs
-/// latency under load and nothing else.
+/// Asks for short time slices for this thread. Kernels before 6.12 ignore the request. If it is refused, only the
+/// latency under load is higher.
 pub fn take_short_turns() {
     let size = mem::size_of::<Attributes>() as u32;
     let mut attributes =
@@ -32,7 +32,7 @@ pub fn take_short_turns() {
     if read != 0 || attributes.policy != libc::SCHED_OTHER as u32 {
         return;
     }
-    // The kernel says how much it knows, and takes no more back.
+    // The kernel has returned the size that it knows, but accepts no larger one.
     attributes.size = size;
     attributes.runtime = TURN_NS;
     // SAFETY: the kernel reads `size` bytes of what is above.

@@ -1,4 +1,4 @@
-//! Clients that others wrote: psql and psycopg. What the set-up of README.md installs must be there.
+//! Clients that others wrote: psql, and what Python has. What the set-up of README.md installs must be there.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use crate::common::{Node, run};
 
 const PSYCOPG_SCRIPT: &str = include_str!("clients/psycopg_test.py");
+const DRIVERS_SCRIPT: &str = include_str!("clients/drivers_test.py");
 
 /// The Python of the set-up.
 fn python() -> PathBuf {
@@ -15,13 +16,65 @@ fn python() -> PathBuf {
     python
 }
 
-#[test]
-fn psycopg_does_what_an_application_does() {
+/// Runs a script that prints `ok` at its end.
+fn check_script(script: &str) {
     let node = Node::start();
     let mut command = Command::new(python());
-    command.arg("-c").arg(PSYCOPG_SCRIPT).arg(node.sql_port().to_string());
+    command.arg("-c").arg(script).arg(node.sql_port().to_string());
     let output = run(command);
     assert_eq!((output.code, output.stdout.trim()), (Some(0), "ok"), "{}\n{}", output.stdout, output.stderr);
+    node.assert_no_panic();
+}
+
+#[test]
+fn psycopg_does_what_an_application_does() {
+    check_script(PSYCOPG_SCRIPT);
+}
+
+#[test]
+fn drivers_read_the_catalogs_and_use_cursors_and_savepoints() {
+    check_script(DRIVERS_SCRIPT);
+}
+
+/// What psql prints for a command, its blanks made one.
+fn psql(node: &Node, command: &str) -> String {
+    let mut psql = Command::new("psql");
+    psql.args(["-h", "127.0.0.1", "-p", &node.sql_port().to_string(), "-U", "meridian", "-X", "-c", command]);
+    let output = run(psql);
+    // That there is nothing to list is told on stderr, too.
+    assert!(output.code == Some(0) && !output.stderr.contains("ERROR"), "{command}: {output:?}");
+    output.stdout.split_whitespace().collect::<Vec<_>>().join(" ")
+}
+
+#[test]
+fn psql_describes_what_there_is() {
+    let node = Node::start();
+    let created = "CREATE TABLE conditions (time timestamptz NOT NULL, device text, t float8 DEFAULT 1.5)";
+    assert_eq!(psql(&node, created), "CREATE TABLE");
+    assert!(psql(&node, "\\d").contains("public | conditions | table | meridian (1 row)"));
+    assert!(psql(&node, "\\dt+").contains("public | conditions | table | meridian | permanent | heap | 0 bytes |"));
+    let described = psql(&node, "\\d conditions");
+    assert!(described.starts_with("Table \"public.conditions\""), "{described}");
+    assert!(described.contains("time | timestamp with time zone | | not null |"), "{described}");
+    assert!(described.ends_with("t | double precision | | | 1.5"), "{described}");
+    assert!(psql(&node, "\\d+ conditions").contains("Access method: heap"));
+    for (command, expected) in [
+        ("\\l", "meridian | meridian | UTF8"),
+        ("\\dn", "public | meridian"),
+        ("\\du", "meridian | Superuser, Create role, Create DB, Replication, Bypass RLS | {}"),
+        ("\\dx", "timescaledb | 2."),
+        ("\\dp", "public | conditions | table"),
+        ("\\dv timescaledb_information.*", "timescaledb_information | chunks | view"),
+        ("\\dconfig TimeZone", "TimeZone | "),
+        ("\\dT int4", "pg_catalog | integer"),
+        ("\\df pg_catalog.array_in", "pg_catalog | array_in | anyarray | cstring, oid, integer | func"),
+    ] {
+        let printed = psql(&node, command);
+        assert!(printed.contains(expected), "{command}: {printed}");
+    }
+    for command in ["\\di", "\\ds", "\\dm", "\\dv", "\\df", "\\db", "\\dL", "\\dC", "\\do", "\\dD", "\\dRp", "\\des"] {
+        psql(&node, command);
+    }
     node.assert_no_panic();
 }
 

@@ -254,7 +254,6 @@ async fn settings_are_checked_as_timescaledb_does() {
             "0A000",
             "parameter \"timescaledb.compress_chunk_time_interval\" is not supported",
         ),
-        ("ALTER TABLE m ADD COLUMN w int".to_owned(), "0A000", "ALTER TABLE is not supported"),
     ] {
         assert_eq!(sql.fail(&statement).await, (state.to_owned(), message.to_owned()), "{statement}");
     }

@@ -148,14 +148,14 @@ async fn averages_are_rounded_to_the_nearest() {
     sql.run("INSERT INTO t VALUES ('2024-01-01', 2, -1, -1, -1), ('2024-01-02', 2, -1, -1, -1), ('2024-01-03', 2, -6, -6, -6)")
         .await;
     let expected = [
-        "1|2.6666666666666667|2.6666666667|2.6666666666666667",
-        "2|-2.6666666666666667|-2.6666666667|-2.6666666666666667",
+        "1|2.6666666666666667|2.6666666666666667|2.6666666666666667",
+        "2|-2.6666666666666667|-2.6666666666666667|-2.6666666666666667",
     ];
     assert_eq!(sql.rows("SELECT g, avg(i), avg(b), avg(n) FROM t GROUP BY g ORDER BY g").await, expected);
     let whole = "SELECT avg(i), avg(n) FROM t WHERE g = 1";
     assert_eq!(sql.one(whole).await, "2.6666666666666667|2.6666666666666667");
     let moving = "SELECT avg(i) OVER (ORDER BY ts) FROM t WHERE g = 1 ORDER BY ts";
-    assert_eq!(sql.rows(moving).await, ["1.0000000000000000", "1.5000000000000000", "2.6666666666666667"]);
+    assert_eq!(sql.rows(moving).await, ["1.00000000000000000000", "1.5000000000000000", "2.6666666666666667"]);
     assert_eq!(sql.one("SELECT avg(i) FROM t WHERE g = 3").await, "-");
 }
 

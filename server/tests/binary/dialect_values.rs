@@ -1,5 +1,5 @@
-//! Values, functions and result types where PostgreSQL 15 and a query engine of other habits part. Every expected row is
-//! what PostgreSQL 15 answers to the same statement, NULL as `-`.
+//! Values, functions and result types where PostgreSQL 15 and a query engine of other habits part. Every expected row
+//! is what PostgreSQL 15 answers to the same statement, NULL as `-`.
 
 use crate::common::{Node, Sql};
 

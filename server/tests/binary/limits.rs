@@ -17,7 +17,8 @@ use crate::common::{Node, Sql, error_of};
 
 const MIB: u64 = 1 << 20;
 
-/// Budgets that the node is started with, and how often it may hold each: for scans, what was decoded and what is computed.
+/// Budgets that the node is started with, and how often it may hold each: for scans, what was decoded and what is
+/// computed.
 const BUDGETS: [(&str, u64, u64); 5] = [
     ("data.memtable", 2 * MIB, 1),
     ("data.scan_memory", 24 * MIB, 2),
@@ -25,8 +26,9 @@ const BUDGETS: [(&str, u64, u64); 5] = [
     ("data.page_cache", 16 * MIB, 1),
     ("sql.memory", 48 * MIB, 1),
 ];
-/// Refusals are to come soon, not after the five seconds that clients have by default.
-const MEMORY_WAIT: &str = "data.memory_wait=200ms";
+/// Refusals are to come soon, not after the five seconds that clients have by default. Within this time a slow gateway,
+/// too, sends more writes than the shard lets wait.
+const MEMORY_WAIT: &str = "data.memory_wait=1s";
 /// What cannot be configured: two log files and a batch on their way to the disk, footers, caches, registered buffers.
 const FIXED_BYTES: u64 = 64 * MIB;
 /// What a connection may hold without asking: buffers, a plan, an INSERT; of a COPY, blocks and batches in each stage.

@@ -10,10 +10,10 @@ const ROWS: u64 = 40_000;
 const TEXT_BYTES: u64 = 1600;
 /// Many times as many as have a turn at once.
 const CLIENTS: usize = 16;
-/// What the node may hold beside its caches and memtables: the statements', and what was decoded and computed on each of
-/// two shards.
+/// Memory budget of the statements, and those of decoded and of computed columns on each of two shards.
 const BUDGETS: u64 = 32 * MIB + 2 * 2 * 16 * MIB;
-/// Above it: pages on their way, a batch or two of each client between two operators, and what is freed but not given back.
+/// Above it: pages on their way, a batch or two of each client between two operators, and what is freed but not given
+/// back.
 const SLACK: u64 = 96 * MIB;
 
 const GROUPS: &str = "SELECT count(*) || ' ' || sum(n) FROM (SELECT text, count(*) AS n FROM m GROUP BY text) AS texts";

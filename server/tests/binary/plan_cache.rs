@@ -1,5 +1,5 @@
-//! Plans that are kept from one statement to the next: EXPLAIN and the metrics tell of them, and no statement is answered
-//! by one that its session, its transaction or a change of its tables made another.
+//! Plans that are kept from one statement to the next: EXPLAIN and the metrics tell of them, and no statement is
+//! answered by one that its session, its transaction or a change of its tables made another.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -130,8 +130,8 @@ async fn cancel_and_statement_timeout_stop_what_runs() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE TABLE numbers (x bigint); INSERT INTO numbers SELECT * FROM generate_series(1, 200000)").await;
-    // Each far longer than the test has patience: one that waits, one that makes rows, one whose filter lets none through,
-    // one that scans a table over and over.
+    // Each far longer than the test has patience: one that waits, one that makes rows, one whose filter lets none
+    // through, one that scans a table over and over.
     let endless = [
         "SELECT pg_sleep(60)",
         "SELECT count(*) FROM generate_series(1, 10000000) a(x), generate_series(1, 10000000) b(y)",

@@ -142,3 +142,13 @@ async fn every_access_node_serves_the_same_database() {
         }
     }
 }
+
+#[tokio::test]
+async fn the_first_row_waits_for_a_data_node_that_is_on_its_way_up() {
+    let mut cluster = Cluster::start(1, 0);
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE t (v int)").await;
+    cluster.add_data("dn1", &[]);
+    sql.run("INSERT INTO t VALUES (1)").await;
+    assert_eq!(sql.one("SELECT count(*) FROM t").await, "1");
+}

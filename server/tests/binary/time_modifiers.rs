@@ -1,5 +1,6 @@
-//! timestamp(p), timestamptz(p), time(p), interval(p) and intervals of some fields: values are rounded, or cut, when they
-//! become values of such a type. Every expected row is what PostgreSQL 15 answers to the same statement, NULL as `-`.
+//! timestamp(p), timestamptz(p), time(p), interval(p) and intervals of some fields: values are rounded, or cut, when
+//! they become values of such a type. Every expected row is what PostgreSQL 15 answers to the same statement, NULL as
+//! `-`.
 
 use crate::common::{Node, Sql};
 

@@ -1,5 +1,5 @@
-//! The PostgreSQL protocol byte by byte: what the server answers to messages in and out of order, whole, cut and random.
-//! Drivers never send most of these; a broken or hostile client does.
+//! The PostgreSQL protocol byte by byte: what the server answers to messages in and out of order, whole, cut and
+//! random. Drivers never send most of these; a broken or hostile client does.
 
 use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};

@@ -64,10 +64,14 @@ impl Cluster {
     }
 
     pub fn add_data(&mut self, name: &str, flags: &[&str]) {
-        let join = self.access.iter().map(Node::cluster_address).collect();
-        let mut flags = flags.to_vec();
         // Many data nodes share this machine.
-        flags.extend(["--shards", "1"]);
+        self.add_data_with_shards(name, 1, flags);
+    }
+
+    pub fn add_data_with_shards(&mut self, name: &str, shards: u16, flags: &[&str]) {
+        let join = self.access.iter().map(Node::cluster_address).collect();
+        let (mut flags, shards) = (flags.to_vec(), shards.to_string());
+        flags.extend(["--shards", &shards]);
         let mut node = Node::new(self.spec("data", name, join, &flags));
         node.run();
         self.data.push(node);

@@ -5,6 +5,9 @@ mod command;
 mod load;
 mod node;
 mod ports;
+mod postgres;
+mod proxy;
+mod raw_client;
 mod small_disk;
 mod sql;
 
@@ -13,6 +16,9 @@ pub use command::{Output, binary, meridian, run};
 pub use load::{Loader, check_rows};
 pub use node::{Node, NodeSpec, changes, snapshot};
 pub use ports::Port;
+pub use postgres::Postgres;
+pub use proxy::Proxy;
+pub use raw_client::{RawClient, Unread};
 pub use small_disk::SmallDisk;
 pub use sql::{Sql, error_of, sqlstate_of};
 

@@ -1,0 +1,120 @@
+//! A TCP proxy before a node, whose connections can fall silent without being closed: what a node sees of a machine
+//! that lost power, or of a network that lost a direction.
+
+use std::io::{Read, Write};
+use std::net::{Shutdown, TcpListener, TcpStream};
+use std::path::Path;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use super::Port;
+
+/// Pause between two looks whether a connection may go on.
+const LOOK_AGAIN: Duration = Duration::from_millis(5);
+const BUFFER_BYTES: usize = 64 << 10;
+
+pub struct Proxy {
+    port: Port,
+    shared: Arc<Shared>,
+}
+
+#[derive(Default)]
+struct Shared {
+    /// Where it leads; until that is known, connections are closed.
+    target: Mutex<Option<String>>,
+    connections: Mutex<Vec<Arc<AtomicBool>>>,
+    /// Process that gets no answers; 0: none.
+    deaf: AtomicU32,
+}
+
+impl Proxy {
+    /// Listens at once, so that a node can advertise its address.
+    pub fn start() -> Self {
+        let port = Port::take();
+        let listener = TcpListener::bind(port.address()).expect("a port of ours");
+        let shared = Arc::<Shared>::default();
+        let accepting = Arc::clone(&shared);
+        std::thread::spawn(move || {
+            for client in listener.incoming().flatten() {
+                accepting.serve(client);
+            }
+        });
+        Self { port, shared }
+    }
+
+    pub fn address(&self) -> String {
+        self.port.address()
+    }
+
+    pub fn lead_to(&self, target: &str) {
+        *self.shared.target.lock().unwrap() = Some(target.to_owned());
+    }
+
+    /// From now on nothing passes over the connections that are open, in either direction. New ones work.
+    pub fn silence_open_connections(&self) {
+        for is_silent in self.shared.connections.lock().unwrap().drain(..) {
+            is_silent.store(true, Ordering::Release);
+        }
+    }
+
+    /// A process whose requests arrive, and whose answers are held back until [`Self::hear`].
+    pub fn make_deaf(&self, process: u32) {
+        self.shared.deaf.store(process, Ordering::Release);
+    }
+
+    pub fn hear(&self) {
+        self.shared.deaf.store(0, Ordering::Release);
+    }
+}
+
+impl Shared {
+    fn serve(self: &Arc<Self>, client: TcpStream) {
+        let target = self.target.lock().unwrap().clone();
+        let Some(server) = target.and_then(|target| TcpStream::connect(target).ok()) else { return };
+        // The others wait for small messages.
+        let _ = (client.set_nodelay(true), server.set_nodelay(true));
+        let owner = client.peer_addr().ok().and_then(|peer| process_at(peer.port())).unwrap_or(u32::MAX);
+        let is_silent = Arc::<AtomicBool>::default();
+        self.connections.lock().unwrap().push(Arc::clone(&is_silent));
+        let (Ok(client_too), Ok(server_too)) = (client.try_clone(), server.try_clone()) else { return };
+        let (requests, answers, shared) = (Arc::clone(&is_silent), is_silent, Arc::clone(self));
+        std::thread::spawn(move || pump(client, server, || requests.load(Ordering::Acquire)));
+        std::thread::spawn(move || {
+            let is_held = || answers.load(Ordering::Acquire) || shared.deaf.load(Ordering::Acquire) == owner;
+            pump(server_too, client_too, is_held);
+        });
+    }
+}
+
+/// Copies bytes until one side ends, but none while `is_held`.
+fn pump(mut from: TcpStream, mut to: TcpStream, is_held: impl Fn() -> bool) {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        let count = from.read(&mut buffer).unwrap_or(0);
+        while is_held() {
+            std::thread::sleep(LOOK_AGAIN);
+        }
+        if count == 0 || to.write_all(&buffer[..count]).is_err() {
+            break;
+        }
+    }
+    // The other direction may have closed them already.
+    let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
+}
+
+/// The process whose socket has this local port.
+fn process_at(port: u16) -> Option<u32> {
+    let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
+    let local = format!("0100007F:{port:04X}");
+    let socket = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let socket = socket.into_iter().find(|fields| fields.get(1) == Some(&local.as_str()))?.get(9)?.to_string();
+    let link = format!("socket:[{socket}]");
+    let processes = std::fs::read_dir("/proc").ok()?.flatten();
+    processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).find(|process| has_file(*process, &link))
+}
+
+fn has_file(process: u32, link: &str) -> bool {
+    let Ok(files) = std::fs::read_dir(format!("/proc/{process}/fd")) else { return false };
+    files.flatten().any(|file| std::fs::read_link(file.path()).is_ok_and(|to| to == Path::new(link)))
+}

@@ -1,0 +1,78 @@
+//! Tables that go while others use them: no other table suffers, and nobody reads a part of what was there.
+
+use crate::common::{Cluster, Node};
+
+#[tokio::test]
+async fn a_table_outlives_another_one_that_shared_its_transaction() {
+    let node = Node::start();
+    let (sql, other) = (node.connect().await, node.connect().await);
+    sql.run("CREATE TABLE b (v int)").await;
+    for (end, sqlstate) in [("ROLLBACK", None), ("COMMIT", Some("40001"))] {
+        sql.run("CREATE TABLE a (v int)").await;
+        sql.run("BEGIN; INSERT INTO a VALUES (1); INSERT INTO b VALUES (1)").await;
+        other.run("DROP TABLE a").await;
+        assert_eq!(other.one("SELECT count(*) FROM b").await, "0");
+        match sqlstate {
+            Some(sqlstate) => assert_eq!(sql.fail(end).await.0, sqlstate),
+            None => sql.run(end).await,
+        }
+        assert_eq!(other.one("SELECT count(*) FROM b").await, "0");
+    }
+}
+
+#[tokio::test]
+async fn what_a_lost_gateway_left_open_is_settled_by_the_data_nodes() {
+    let mut cluster = Cluster::start(3, 2);
+    // Of two voters none can be lost.
+    cluster.wait_voters(3);
+    let lost = (0..3).find(|index| *index != cluster.leader()).unwrap();
+    let left = (0..3).find(|index| *index != lost).unwrap();
+    let gone = cluster.access[lost].connect().await;
+    gone.run("CREATE TABLE a (v int); CREATE TABLE b (v int)").await;
+    gone.run("BEGIN; INSERT INTO a VALUES (1); INSERT INTO b VALUES (1)").await;
+    cluster.access[lost].kill();
+    let sql = cluster.access[left].connect().await;
+    sql.run("DROP TABLE a").await;
+    assert_eq!(sql.one("SELECT count(*) FROM b").await, "0");
+    sql.run("INSERT INTO b VALUES (2)").await;
+    assert_eq!(sql.rows("SELECT v FROM b").await, ["2"]);
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn one_snapshot_has_no_successor_of_a_table() {
+    let node = Node::start();
+    let (reader, other) = (node.connect().await, node.connect().await);
+    other.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1), (2), (3)").await;
+    reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ").await;
+    assert_eq!(reader.one("SELECT count(*) FROM t").await, "3");
+    other.run("DROP TABLE t").await;
+    other.run("CREATE TABLE t (v int)").await;
+    assert_eq!(reader.fail("SELECT count(*) FROM t").await.0, "40001");
+}
+
+#[tokio::test]
+async fn a_chunk_whose_folder_is_lost_is_damage_and_no_empty_table() {
+    // One shard, so that the rows of one table move on the log that holds the other's.
+    let mut node = Node::start_with(&["--shards", "1", "--set", "data.wal_file=4MiB", "--set", "data.memtable=16MiB"]);
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int)").await;
+    sql.run("SELECT create_hypertable('t', 'time')").await;
+    sql.run("INSERT INTO t SELECT '2026-01-01', v FROM generate_series(1, 1000) v").await;
+    sql.run("ALTER TABLE t SET (timescaledb.compress)").await;
+    // The log needs its rows no longer: so few would stay in it alone until it is full.
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    sql.run("CREATE TABLE filler (v text)").await;
+    let shard = node.folder().join("data/shard-0");
+    let (folder, first_log) = (shard.join("chunks/1"), shard.join("wal/0000000000000001.wal"));
+    // Until the log holds nothing of the table any more.
+    while !folder.join("MANIFEST").exists() || first_log.exists() {
+        sql.run("INSERT INTO filler SELECT repeat('x', 1000) FROM generate_series(1, 4000)").await;
+    }
+    drop(sql);
+    assert_eq!(node.stop(), Some(0));
+    std::fs::remove_dir_all(&folder).unwrap();
+    let output = node.run_to_failure();
+    let line = output.stderr.lines().last().unwrap();
+    assert!(line.contains("chunks/1/MANIFEST is damaged"), "{line}");
+}

@@ -1,0 +1,230 @@
+//! Roles, privileges, passwords and TLS, with libpq as the client and PostgreSQL 15 as the judge.
+
+use std::process::Command;
+
+use tokio_postgres::Config;
+
+use crate::common::{Node, Output, Postgres, Sql, run, sqlstate_of};
+
+/// Statements as one role after the other. What each comes to must be what PostgreSQL says.
+const SCENARIO: &[&str] = &[
+    "CREATE ROLE app LOGIN",
+    "CREATE ROLE staff NOLOGIN",
+    "CREATE USER ann IN ROLE staff",
+    "CREATE ROLE app",
+    "CREATE ROLE pg_mine",
+    "CREATE TABLE m (time timestamptz NOT NULL, device int, value float8)",
+    "CREATE TABLE d (id serial PRIMARY KEY, name text)",
+    "CREATE VIEW names AS SELECT name FROM d",
+    "INSERT INTO d (name) VALUES ('a')",
+    "GRANT SELECT, INSERT ON m TO staff",
+    "GRANT SELECT ON names TO PUBLIC",
+    "GRANT FLY ON m TO staff",
+    "GRANT SELECT ON nothing TO staff",
+    "GRANT SELECT ON m TO nobody",
+    "SET ROLE ann",
+    "SELECT count(*) FROM m",
+    "INSERT INTO m VALUES ('2024-01-01', 1, 1)",
+    "UPDATE m SET value = 2",
+    "DELETE FROM m",
+    "TRUNCATE m",
+    "SELECT count(*) FROM d",
+    "SELECT count(*) FROM names",
+    "DROP TABLE m",
+    "ALTER TABLE m ADD COLUMN x int",
+    "CREATE TABLE mine (a int)",
+    "CREATE SCHEMA mine",
+    "CREATE ROLE other",
+    "GRANT SELECT ON m TO app",
+    "SET ROLE app",
+    "RESET ROLE",
+    "GRANT ALL ON SCHEMA public TO app",
+    "GRANT INSERT, SELECT ON d TO app",
+    "SET ROLE app",
+    "SELECT current_user, session_user",
+    "CREATE TABLE mine (a int)",
+    "INSERT INTO mine VALUES (1)",
+    "INSERT INTO d (name) VALUES ('b')",
+    "SELECT count(*) FROM m",
+    "SELECT has_table_privilege('m', 'SELECT'), has_table_privilege('mine', 'DELETE'), has_table_privilege('ann', 'm', 'INSERT')",
+    "SELECT tableowner FROM pg_tables WHERE tablename = 'mine'",
+    "RESET ROLE",
+    "SELECT relname, relacl FROM pg_class WHERE relname = 'm'",
+    "SELECT rolname, rolcanlogin, rolsuper FROM pg_roles WHERE rolname !~ '^pg_' ORDER BY 1",
+    "SELECT r.rolname, m.rolname, admin_option FROM pg_auth_members a JOIN pg_roles r ON r.oid = roleid \
+     JOIN pg_roles m ON m.oid = member WHERE r.rolname !~ '^pg_' ORDER BY 1, 2",
+    "SELECT grantee, privilege_type, is_grantable FROM information_schema.table_privileges \
+     WHERE table_name = 'm' ORDER BY 1, 2",
+    "DROP ROLE app",
+    "REVOKE INSERT ON m FROM staff",
+    "SET ROLE ann",
+    "INSERT INTO m VALUES ('2024-01-01', 1, 1)",
+    "RESET ROLE",
+    "ALTER DEFAULT PRIVILEGES IN SCHEMA public GRANT SELECT ON TABLES TO staff",
+    "CREATE TABLE later (a int)",
+    "SET ROLE ann",
+    "SELECT count(*) FROM later",
+    "RESET ROLE",
+    "ALTER TABLE m OWNER TO ann",
+    "SET ROLE ann",
+    "DELETE FROM m",
+    "RESET ROLE",
+    "REASSIGN OWNED BY ann TO app",
+    "SELECT tableowner FROM pg_tables WHERE tablename = 'm'",
+    "DROP OWNED BY app",
+    "DROP ROLE app",
+    "DROP ROLE IF EXISTS app",
+    "GRANT staff TO ann WITH ADMIN OPTION",
+    "GRANT ann TO staff",
+    "REVOKE staff FROM ann",
+    "SELECT count(*) FROM pg_auth_members a JOIN pg_roles r ON r.oid = a.member WHERE r.rolname = 'ann'",
+    "CREATE TABLE keyed (id int PRIMARY KEY, v int)",
+    "CREATE ROLE writer",
+    "GRANT INSERT ON keyed TO writer",
+    "SET ROLE writer",
+    "INSERT INTO keyed VALUES (1, 1)",
+    "INSERT INTO keyed VALUES (1, 2) ON CONFLICT DO NOTHING",
+    "INSERT INTO keyed VALUES (1, 2) ON CONFLICT (id) DO NOTHING",
+    "INSERT INTO keyed VALUES (2, 2) RETURNING id",
+    "RESET ROLE",
+    "CREATE ROLE chief SUPERUSER",
+    "CREATE ROLE maker CREATEROLE",
+    "SET ROLE maker",
+    "CREATE ROLE helper IN ROLE staff",
+    "CREATE ROLE thief IN ROLE chief",
+    "CREATE ROLE thief SUPERUSER",
+    "GRANT chief TO helper",
+    "RESET ROLE",
+];
+
+async fn answer(sql: &Sql, statement: &str) -> String {
+    match sql.try_rows(statement).await {
+        Ok(rows) => rows.join("; "),
+        Err(error) => sqlstate_of(&error),
+    }
+}
+
+#[tokio::test]
+async fn privileges_are_those_of_postgresql() {
+    let (node, postgres) = (Node::start(), Postgres::start());
+    let (ours, theirs) = (Sql::connect(node.sql_port()).await, postgres.connect().await);
+    let mut differences = Vec::new();
+    for statement in SCENARIO {
+        let (own, expected) = (answer(&ours, statement).await, answer(&theirs, statement).await);
+        if own != expected {
+            differences.push(format!("{statement}\n  is {own}\n  PostgreSQL: {expected}"));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+fn psql(node: &Node, user: &str, password: &str, options: &str) -> Output {
+    let mut psql = Command::new("psql");
+    let port = node.sql_port();
+    psql.arg(format!("host=127.0.0.1 port={port} user={user} dbname=meridian connect_timeout=10 {options}"));
+    psql.args(["-XAtw", "-c", "SELECT current_user"]).env("PGPASSWORD", password);
+    run(psql)
+}
+
+#[track_caller]
+fn assert_refused(output: &Output, message: &str) {
+    assert!(output.code == Some(2) && output.stderr.contains(message), "{output:?}");
+}
+
+/// A certificate for 127.0.0.1 that signs itself.
+fn certificate(folder: &std::path::Path, name: &str) {
+    let mut openssl = Command::new("openssl");
+    openssl.args(["req", "-x509", "-newkey", "ec", "-pkeyopt", "ec_paramgen_curve:P-256", "-nodes", "-days", "2"]);
+    openssl.args(["-subj", "/CN=127.0.0.1", "-addext", "subjectAltName=IP:127.0.0.1"]);
+    openssl.arg("-keyout").arg(folder.join(format!("{name}.key")));
+    openssl.arg("-out").arg(folder.join(format!("{name}.crt")));
+    let output = run(openssl);
+    assert_eq!(output.code, Some(0), "{output:?}");
+}
+
+#[tokio::test]
+async fn passwords_are_checked_over_tls_and_without() {
+    let folder = tempfile::tempdir().unwrap();
+    certificate(folder.path(), "first");
+    let path = |name: &str| folder.path().join(name).display().to_string();
+    let rules = "hostssl all secure all scram-sha-256\nhostnossl all secure all reject\n\
+                 host all meridian 127.0.0.0/8 trust\nhost all all all scram-sha-256\n";
+    std::fs::write(folder.path().join("rules"), rules).unwrap();
+    let flags = [
+        format!("--set=sql.certificate={}", path("first.crt")),
+        format!("--set=sql.key={}", path("first.key")),
+        format!("--set=sql.access_rules={}", path("rules")),
+    ];
+    let mut node = Node::start_with(&flags.each_ref().map(String::as_str));
+    let sql = node.connect().await;
+    sql.run("CREATE USER app PASSWORD 'pass wörd'; CREATE USER secure PASSWORD 'x'; CREATE USER open").await;
+    sql.run("CREATE USER old PASSWORD 'x' VALID UNTIL '2020-01-01'; CREATE ROLE team PASSWORD 'x'").await;
+
+    assert_eq!(psql(&node, "app", "pass wörd", "sslmode=disable").stdout, "app\n");
+    assert_refused(&psql(&node, "app", "wrong", "sslmode=disable"), "password authentication failed for user \"app\"");
+    for (user, password) in [("nobody", "x"), ("open", ""), ("open", "x"), ("old", "x")] {
+        let refused = psql(&node, user, password, "sslmode=disable");
+        assert!(refused.code == Some(2), "{user}: {refused:?}");
+    }
+    assert_refused(&psql(&node, "team", "x", "sslmode=disable"), "role \"team\" is not permitted to log in");
+    assert_refused(&psql(&node, "secure", "x", "sslmode=disable"), "pg_hba.conf rejects connection");
+
+    let verified = format!("sslmode=verify-full channel_binding=require sslrootcert={}", path("first.crt"));
+    assert_eq!(psql(&node, "secure", "x", &verified).stdout, "secure\n");
+    certificate(folder.path(), "second");
+    let other = format!("sslmode=verify-full sslrootcert={}", path("second.crt"));
+    assert_refused(&psql(&node, "secure", "x", &other), "certificate verify failed");
+    // New files are used without a restart.
+    std::fs::rename(folder.path().join("second.key"), folder.path().join("first.key")).unwrap();
+    std::fs::copy(folder.path().join("second.crt"), folder.path().join("first.crt")).unwrap();
+    assert_eq!(psql(&node, "secure", "x", &other).stdout, "secure\n");
+
+    let mut long = Command::new("psql");
+    let port = node.sql_port();
+    long.arg(format!("host=127.0.0.1 port={port} user=app dbname=meridian sslmode=require"));
+    long.args([
+        "-XAt",
+        "-c",
+        "SELECT sum(length(t)) FROM (SELECT repeat('x', 1000) t FROM generate_series(1, 5000)) t",
+    ]);
+    long.args(["-c", "SELECT repeat('y', 3000000)"]).env("PGPASSWORD", "pass wörd");
+    let long = run(long);
+    assert!(long.stdout.starts_with("5000000\nyyy") && long.stdout.len() > 3_000_000, "{}", long.stderr);
+
+    let roles = sql.rows("SELECT rolpassword FROM pg_authid WHERE rolname = 'app'").await;
+    assert!(roles[0].starts_with("SCRAM-SHA-256$4096:"), "only a verifier is stored");
+    assert!(!node.log().contains("pass wörd"), "no password is logged");
+    node.restart();
+    assert_eq!(psql(&node, "app", "pass wörd", "sslmode=disable").stdout, "app\n", "roles outlive the process");
+}
+
+#[tokio::test]
+async fn a_role_limits_and_configures_its_sessions() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE USER app CONNECTION LIMIT 1; ALTER ROLE app SET timezone = 'Asia/Tokyo'").await;
+    assert_eq!(sql.fail("ALTER ROLE app SET nonsense = 1").await.0, "42704");
+    let mut config = Config::new();
+    config.host("127.0.0.1").port(node.sql_port()).user("app").dbname("meridian");
+    let (client, connection) = config.connect(tokio_postgres::NoTls).await.unwrap();
+    let connection = tokio::spawn(connection);
+    let row =
+        client.query_one("SELECT current_setting('timezone'), current_setting('is_superuser')", &[]).await.unwrap();
+    assert_eq!((row.get::<_, &str>(0), row.get::<_, &str>(1)), ("Asia/Tokyo", "off"));
+    let error = config.connect(tokio_postgres::NoTls).await.map(|_| ()).unwrap_err();
+    assert_eq!(sqlstate_of(&error), "53300");
+    for escape in
+        ["SET ROLE meridian", "SET SESSION AUTHORIZATION meridian", "SELECT set_config('role', 'meridian', false)"]
+    {
+        assert!(client.batch_execute(escape).await.is_err(), "{escape}");
+    }
+    // A plan that a superuser has left in the cache is no way around the privileges.
+    sql.run("CREATE TABLE secret (a int); INSERT INTO secret VALUES (1)").await;
+    for _ in 0..3 {
+        assert_eq!(sql.one("SELECT count(*) FROM secret WHERE a = 1").await, "1");
+    }
+    let denied = client.simple_query("SELECT count(*) FROM secret WHERE a = 1").await.map(|_| ()).unwrap_err();
+    assert_eq!(sqlstate_of(&denied), "42501");
+    drop(client);
+    connection.await.unwrap().unwrap();
+}

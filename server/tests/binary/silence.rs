@@ -1,0 +1,92 @@
+//! Connections that fall silent between access nodes, and first starts that end early.
+
+use std::time::{Duration, Instant};
+
+use crate::common::{Cluster, Node, NodeSpec, PATIENCE, Proxy, Sql, meridian};
+
+/// Three access nodes, all but the first behind a proxy, and a data node. The first one leads.
+fn behind_proxies() -> (Cluster, Vec<Proxy>) {
+    let mut cluster = Cluster::start(1, 0);
+    let mut proxies = Vec::new();
+    for name in ["an2", "an3"] {
+        let proxy = Proxy::start();
+        cluster.add_access(name, &["--set", &format!("cluster.advertise={}", proxy.address())]);
+        proxy.lead_to(&cluster.access.last().unwrap().cluster_address());
+        proxies.push(proxy);
+    }
+    cluster.add_data("dn1", &[]);
+    cluster.wait_ready();
+    cluster.wait_voters(3);
+    (cluster, proxies)
+}
+
+/// Number of the leader and its term, as this node sees it.
+fn leader_by(node: &Node) -> (u64, u64) {
+    let status = meridian(&["cluster", "status", "--json", "--cluster", &node.cluster_address()]).json();
+    (status["leader"].as_u64().unwrap_or(0), status["term"].as_u64().unwrap_or(0))
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_leader_that_hears_nobody_is_replaced_while_statements_run() {
+    let (mut cluster, proxies) = behind_proxies();
+    assert_eq!(leader_by(&cluster.access[1]).0, 1);
+    cluster.connect().await.run("CREATE TABLE t (v int)").await;
+    let clients: Vec<_> = cluster.access.iter().map(|node| tokio::spawn(write_until_told(node.sql_port()))).collect();
+
+    let deaf = cluster.access[0].process_id();
+    proxies.iter().for_each(|proxy| proxy.make_deaf(deaf));
+    let started = Instant::now();
+    while leader_by(&cluster.access[1]).0 <= 1 {
+        assert!(started.elapsed() < PATIENCE, "still led by a node that hears nobody: {}", cluster.access[0].log());
+    }
+    let sql = cluster.access[2].connect().await;
+    sql.run("INSERT INTO t VALUES (-1)").await;
+    let healed_after = started.elapsed();
+    assert!(healed_after < Duration::from_secs(15), "{healed_after:?}");
+
+    proxies.iter().for_each(Proxy::hear);
+    for (node, client) in cluster.access.iter().zip(clients) {
+        let sql = node.connect().await;
+        sql.run("INSERT INTO t VALUES (-2)").await;
+        client.abort();
+    }
+    cluster.assert_no_panic();
+}
+
+/// A client that goes on whatever it hears.
+async fn write_until_told(port: u16) {
+    let sql = Sql::connect(port).await;
+    loop {
+        // During the election statements may fail.
+        let _ = sql.client.batch_execute("SET statement_timeout = '1s'; INSERT INTO t VALUES (1)").await;
+        tokio::time::sleep(Duration::from_millis(100)).await;
+    }
+}
+
+#[tokio::test]
+async fn a_first_start_that_is_killed_early_can_be_repeated() {
+    for _ in 0..5 {
+        let folder = tempfile::tempdir().unwrap();
+        let mut node = Node::new(NodeSpec {
+            role: "all",
+            name: "n1".to_owned(),
+            folder: folder.path().join("data"),
+            join: Vec::new(),
+            flags: Vec::new(),
+        });
+        node.run();
+        // The log's first entry is written before the reserve is, and the first vote after it.
+        let reserve = node.folder().join("meta/reserve");
+        let deadline = Instant::now() + PATIENCE;
+        while !reserve.exists() {
+            assert!(Instant::now() < deadline, "no reserve");
+            std::hint::spin_loop();
+        }
+        node.kill();
+        node.run();
+        node.wait_ready();
+        let sql = node.connect().await;
+        sql.run("CREATE TABLE t (v int)").await;
+        sql.run("INSERT INTO t VALUES (1)").await;
+    }
+}

@@ -1,0 +1,160 @@
+//! Clients that do not read what they asked for: they wait alone.
+
+use std::time::{Duration, Instant};
+
+use crate::common::{Cluster, Node, PATIENCE, Proxy, Sql, Unread, sqlstate_of};
+
+/// Rows of 10 KB: what two of them keep in buffers on the way is less than the table.
+const HOURS: usize = 8;
+const ROWS_PER_HOUR: usize = 1_000;
+
+/// A table `t` with a chunk per hour, 10 MB each, which lie on the shards in turn.
+async fn fill(sql: &Sql) {
+    sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int, x text)").await;
+    sql.run("SELECT create_hypertable('t', 'time', chunk_time_interval => interval '1 hour')").await;
+    for hour in 0..HOURS {
+        let rows = format!("generate_series({}, {}) AS rows(n)", hour * ROWS_PER_HOUR, (hour + 1) * ROWS_PER_HOUR - 1);
+        let time = format!("timestamptz '2024-01-01 {hour:02}:00Z' + n % {ROWS_PER_HOUR} * interval '1 second'");
+        sql.run(&format!("INSERT INTO t SELECT {time}, n, repeat('x', 10000) FROM {rows}")).await;
+    }
+}
+
+/// Reads, writes and commits over several chunks get their answers.
+async fn assert_others_go_on(sql: &Sql, round: i32) {
+    let started = Instant::now();
+    sql.run("SET statement_timeout = '20s'").await;
+    let whole = format!("SELECT count(*) FROM t WHERE length(x) = 10000 AND v >= {}", round - 1_000_000);
+    assert_eq!(sql.one(&whole).await, (HOURS * ROWS_PER_HOUR).to_string());
+    sql.run("CREATE TABLE IF NOT EXISTS others (time timestamptz NOT NULL, v int)").await;
+    sql.run("SELECT create_hypertable('others', 'time', if_not_exists => true)").await;
+    let days = "generate_series(timestamptz '2024-01-01', '2024-03-01', '1 day') AS days(day)";
+    sql.run(&format!("INSERT INTO others SELECT day, {round} FROM {days}")).await;
+    assert_eq!(sql.one(&format!("SELECT count(*) FROM others WHERE v = {round}")).await, "61");
+    assert!(started.elapsed() < PATIENCE, "{:?}", started.elapsed());
+}
+
+/// One access node and one data node of eight shards, as on a machine with eight cores.
+async fn eight_shards(flags: &[&str]) -> (Cluster, Sql) {
+    let mut cluster = Cluster::start(1, 0);
+    cluster.add_data_with_shards("dn1", 8, flags);
+    cluster.wait_ready();
+    let sql = cluster.connect().await;
+    fill(&sql).await;
+    (cluster, sql)
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn an_unread_result_holds_up_neither_reads_nor_writes_of_its_gateway() {
+    let (mut cluster, sql) = eight_shards(&[]).await;
+    let unread: Vec<_> = (0..4).map(|_| Unread::begin(cluster.access[0].sql_port(), "COPY t TO STDOUT")).collect();
+    assert_others_go_on(&sql, 1).await;
+    for reader in unread {
+        assert_eq!(reader.finish(), Ok(HOURS * ROWS_PER_HOUR), "it goes on where it stopped");
+    }
+    cluster.assert_no_panic();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_large_order_by_over_many_shards_comes_to_its_end() {
+    let (mut cluster, sql) = eight_shards(&[]).await;
+    sql.run("SET statement_timeout = '60s'").await;
+    let rows = sql.rows("SELECT v, x FROM t ORDER BY time").await;
+    assert_eq!(rows.len(), HOURS * ROWS_PER_HOUR);
+    let numbers = rows.iter().map(|row| row.split('|').next().unwrap().parse::<usize>().unwrap());
+    assert!(numbers.eq(0..HOURS * ROWS_PER_HOUR));
+    cluster.assert_no_panic();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn any_number_of_unread_results_refuses_nobody() {
+    let mut node = Node::start();
+    let sql = node.connect().await;
+    fill(&sql).await;
+    let port = node.sql_port();
+    // More than the places of a shard.
+    let mut unread: Vec<_> = (0..80).map(|_| Unread::begin(port, "COPY t TO STDOUT")).collect();
+    assert_others_go_on(&sql, 1).await;
+    assert_eq!(unread.remove(0).finish(), Ok(HOURS * ROWS_PER_HOUR));
+    assert!(node.is_running());
+    node.assert_no_panic();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn what_a_vanished_gateway_asked_for_is_given_up() {
+    let proxy = Proxy::start();
+    let advertised = format!("cluster.advertise={}", proxy.address());
+    let mut cluster = Cluster::start(1, 0);
+    cluster.add_data("dn1", &["--set", &advertised]);
+    proxy.lead_to(&cluster.data[0].cluster_address());
+    cluster.wait_ready();
+    let sql = cluster.connect().await;
+    fill(&sql).await;
+    // On disk rows are decoded for each scan, which shows in the figures.
+    sql.run("ALTER TABLE t SET (timescaledb.compress)").await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    let port = cluster.access[0].sql_port();
+    let unread: Vec<_> = (0..70).map(|_| Unread::begin(port, "COPY t TO STDOUT")).collect();
+    assert!(scan_bytes(&cluster.data[0]) > 0);
+
+    // The gateway's machine is gone, and closes nothing.
+    proxy.silence_open_connections();
+    cluster.access[0].kill();
+    drop(unread);
+    cluster.access[0].run();
+    cluster.access[0].wait_ready();
+    let sql = cluster.connect().await;
+    assert_others_go_on(&sql, 1).await;
+    let deadline = Instant::now() + PATIENCE;
+    while scan_bytes(&cluster.data[0]) > 0 {
+        assert!(
+            Instant::now() < deadline,
+            "{} bytes are held for a gateway that is gone",
+            scan_bytes(&cluster.data[0])
+        );
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+    cluster.assert_no_panic();
+}
+
+/// Memory of all scans of a data node.
+fn scan_bytes(node: &Node) -> u64 {
+    let (_, text) = node.get("/metrics").unwrap();
+    let lines = text.lines().filter(|line| line.starts_with("meridian_shard_scan_bytes"));
+    lines.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap() as u64).sum()
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_burst_of_canceled_statements_breaks_nobody_elses() {
+    let (mut cluster, sql) = eight_shards(&[]).await;
+    let port = cluster.access[0].sql_port();
+    let until = Instant::now() + Duration::from_secs(10);
+    let canceled = (0..40).map(|client: u64| {
+        tokio::spawn(async move {
+            let sql = Sql::connect(port).await;
+            sql.run(&format!("SET statement_timeout = {}", client % 20 + 1)).await;
+            let mut count = 0;
+            while Instant::now() < until {
+                match sql.try_rows("SELECT max(length(x)) FROM t WHERE v % 7 = 3").await {
+                    Ok(_) => {}
+                    Err(error) if sqlstate_of(&error) == "57014" => count += 1,
+                    Err(error) => panic!("{}", crate::common::error_of(&error)),
+                }
+            }
+            count
+        })
+    });
+    let canceled: Vec<_> = canceled.collect();
+    let mut whole = 0;
+    while Instant::now() < until {
+        let reader = tokio::task::spawn_blocking(move || Unread::begin(port, "COPY t TO STDOUT").finish());
+        assert_eq!(reader.await.unwrap(), Ok(HOURS * ROWS_PER_HOUR));
+        whole += 1;
+    }
+    let mut count = 0;
+    for client in canceled {
+        count += client.await.unwrap();
+    }
+    assert!(whole > 0 && count > 100, "{whole} whole results beside {count} canceled statements");
+    assert_others_go_on(&sql, 1).await;
+    cluster.assert_no_panic();
+}
