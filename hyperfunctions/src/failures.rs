@@ -1,10 +1,11 @@
-//! Translates errors of expressions into PostgreSQL's: SQLSTATE and message. Our own functions already use PostgreSQL's
-//! messages, and the SQLSTATE is looked up here by the message. Errors of Arrow's kernels and of the `regex` crate are
-//! translated. Gateways and data nodes both report errors in this form.
+//! Errors of expressions, with PostgreSQL's SQLSTATE and message. Our own functions name the SQLSTATE where they fail
+//! ([`refusal`]). Errors of Arrow, DataFusion and the `regex` crate are recognised by their text; an integer overflow
+//! in one of Arrow's kernels becomes 22003 here. Gateways and data nodes both report errors in this form.
 
 use std::error::Error;
 use std::fmt;
 
+use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
 
@@ -23,9 +24,16 @@ impl fmt::Display for Failure {
 
 impl Error for Failure {}
 
-/// An error with an explicit SQLSTATE. It needs no entry in [`STATES`].
-pub(crate) fn refusal(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
+/// A function's error, which keeps its SQLSTATE on its way through DataFusion.
+pub fn refusal(sqlstate: &'static str, message: impl Into<String>) -> DataFusionError {
     DataFusionError::External(Box::new(failure(sqlstate, message)))
+}
+
+/// Refuses the types of a call's arguments. DataFusion replaces errors of coercion by a text of its own, so this one
+/// cannot carry an SQLSTATE.
+pub(crate) fn no_such_function(name: &str, types: &[DataType]) -> DataFusionError {
+    let types: Vec<_> = types.iter().map(ToString::to_string).collect();
+    DataFusionError::Plan(format!("function {name}({}) does not exist", types.join(", ")))
 }
 
 /// The failure behind an error. `None` for errors that users cannot cause.
@@ -77,97 +85,10 @@ fn failure(sqlstate: &'static str, message: impl Into<String>) -> Failure {
     Failure { sqlstate, message: message.into() }
 }
 
-/// Text to look for in a message, and where it must be.
-enum Words {
-    Whole(&'static str),
-    Start(&'static str),
-    End(&'static str),
-    Within(&'static str),
-}
-
-use Words::{End, Start, Whole, Within};
-
-/// SQLSTATEs by message. The first match counts.
-const STATES: &[(Words, &str)] = &[
-    // Times
-    (Whole("timestamp out of range"), "22008"),
-    (Start("timestamp out of range: \""), "22008"),
-    (Whole("date out of range"), "22008"),
-    (Whole("date out of range for timestamp"), "22008"),
-    (Whole("origin out of range"), "22008"),
-    (Whole("interval out of range"), "22008"),
-    (Whole("timestamp cannot be NaN"), "22008"),
-    (Start("cannot subtract infinite "), "22008"),
-    (Start("date field value out of range"), "22008"),
-    (Start("time field value out of range"), "22008"),
-    (Start("date/time field value out of range"), "22008"),
-    (Whole("stride must be greater than zero"), "22008"),
-    (Start("timestamps cannot be binned"), "0A000"),
-    (Whole("period must be greater than 0"), "22023"),
-    (Whole("month intervals cannot have day or time component"), "22023"),
-    (Whole("interval must not have sub-day precision"), "22023"),
-    (Start("time zone \""), "22023"),
-    (Start("the unit of "), "0A000"),
-    // Numbers
-    (Whole("division by zero"), "22012"),
-    (Whole("count must be greater than zero"), "2201G"),
-    (Whole("lower bound cannot equal upper bound"), "2201G"),
-    (Whole("lower and upper bounds must be finite"), "2201G"),
-    (Start("operand, lower bound, and upper bound"), "2201G"),
-    (Whole("factorial of a negative number is undefined"), "22003"),
-    (Whole("cannot take square root of a negative number"), "2201F"),
-    (Whole("value overflows numeric format"), "22003"),
-    (End("is out of range for type double precision"), "22003"),
-    (Whole("zero raised to a negative power is undefined"), "2201F"),
-    (Start("a negative number raised to a non-integer power"), "2201F"),
-    (Start("cannot take logarithm of "), "2201E"),
-    (Start("value out of range"), "22003"),
-    (End("out of range"), "22003"),
-    // Texts, bytes and patterns
-    (Whole("negative substring length not allowed"), "22011"),
-    (Start("invalid regular expression option"), "22023"),
-    (Start("invalid regular expression: "), "2201B"),
-    (Start("this form of regular expression is not supported"), "0A000"),
-    (End("does not support the \"global\" option"), "22023"),
-    (Start("invalid value for parameter"), "22023"),
-    (Whole("field position must not be zero"), "22023"),
-    (Whole("requested length too large"), "54000"),
-    (Whole("array size exceeds the maximum allowed (134217727)"), "54000"),
-    (Whole("dimension array or low bound array cannot be null"), "22004"),
-    (Start("number of elements to trim must be between"), "2202E"),
-    (Whole("null values cannot be formatted as an SQL identifier"), "22004"),
-    (Within("format() type specifier"), "22023"),
-    (Whole("too few arguments for format()"), "22023"),
-    (Start("format specifies argument 0"), "22023"),
-    (Whole("null character not permitted"), "54000"),
-    (Whole("character number must be positive"), "22023"),
-    (Start("requested character "), "54000"),
-    (Whole("invalid input syntax for type bytea"), "22P02"),
-    (Start("unrecognized encoding"), "22023"),
-];
-
-/// The failure for a message of our functions or of a library.
+/// The failure for a library's message.
 #[must_use]
 pub fn of_words(message: &str) -> Option<Failure> {
-    let line = first_line(message);
-    let fits = |words: &Words| match words {
-        Whole(words) => line == *words,
-        Start(words) => line.starts_with(words),
-        End(words) => line.ends_with(words),
-        Within(words) => line.contains(words),
-    };
-    if let Some((_, sqlstate)) = STATES.iter().find(|(words, _)| fits(words)) {
-        return Some(failure(sqlstate, line));
-    }
-    if is_unit(line) {
-        let is_known = line.contains("not supported");
-        return Some(failure(if is_known { "0A000" } else { "22023" }, line));
-    }
-    of_pattern(message).or_else(|| of_library(line))
-}
-
-fn is_unit(line: &str) -> bool {
-    line.starts_with("unit \"")
+    of_pattern(message).or_else(|| of_library(first_line(message)))
 }
 
 fn of_library(line: &str) -> Option<Failure> {
@@ -177,6 +98,9 @@ fn of_library(line: &str) -> Option<Failure> {
     }
     if lower.contains("divide by zero") {
         return Some(failure("22012", "division by zero"));
+    }
+    if line.ends_with("out of range") {
+        return Some(failure("22003", line));
     }
     if lower.contains("overflow") {
         return Some(overflow(line));
@@ -248,14 +172,9 @@ pub fn of_pattern(message: &str) -> Option<Failure> {
 
 /// An error of the `regex` crate with PostgreSQL's message.
 pub(crate) fn pattern_refusal(error: &regex::Error) -> DataFusionError {
-    let message = match error {
-        regex::Error::CompiledTooBig(_) => "invalid regular expression: regular expression is too complex".to_owned(),
-        error => {
-            let text = error.to_string();
-            of_pattern(&text).map_or(text, |failure| failure.message)
-        }
-    };
-    DataFusionError::Execution(message)
+    let text = error.to_string();
+    let failure = of_pattern(&text).unwrap_or_else(|| failure("2201B", text));
+    refusal(failure.sqlstate, failure.message)
 }
 
 fn is_long_decimal(message: &str) -> bool {
@@ -342,7 +261,8 @@ pub fn pg_type(arrow: &str) -> &str {
         "Utf8" | "LargeUtf8" | "Utf8View" => "text",
         "Null" => "unknown",
         "Date32" | "Date64" => "date",
-        "Binary" | "LargeBinary" | "BinaryView" => "bytea",
+        "Binary" | "BinaryView" => "bytea",
+        "LargeBinary" => "numeric",
         "FixedSizeBinary(16)" => "uuid",
         _ if arrow.starts_with("Timestamp") && (arrow.contains("UTC") || arrow.contains('+')) => {
             "timestamp with time zone"
@@ -389,18 +309,9 @@ mod tests {
     }
 
     #[test]
-    fn messages_have_postgresqls_states() {
-        let check = |message: &str, state: Option<&str>| {
-            assert_eq!(of_words(message).map(|failure| failure.sqlstate), state, "{message}");
-        };
-        check("division by zero", Some("22012"));
-        check("interval out of range", Some("22008"));
-        check("bigint out of range", Some("22003"));
-        check("Execution error: cannot take logarithm of zero", Some("2201E"));
-        check("date/time field value out of range: \"2024-13-01\"", Some("22008"));
-        check("invalid regular expression: unclosed group", Some("2201B"));
-        check("unit \"nothing\" not recognized for type date", Some("22023"));
-        check("a message of our own making", None);
+    fn our_errors_keep_their_state_whatever_they_say() {
+        check(refusal("22008", "overflow: out of range"), "22008", "overflow: out of range");
+        assert_eq!(of_words("a message that no library has"), None);
     }
 
     #[test]
@@ -415,7 +326,7 @@ mod tests {
         let large = "value \"99999999999\" is out of range for type integer";
         check(cast("Cannot cast string '99999999999' to value of Int32 type"), "22003", large);
         check(cast("Can't cast value 70000 to type Int16"), "22003", "smallint out of range");
-        let nested = DataFusionError::Execution("cannot take logarithm of zero".to_owned());
+        let nested = refusal("2201E", "cannot take logarithm of zero");
         check(arrow(ArrowError::from(nested)), "2201E", "cannot take logarithm of zero");
     }
 

@@ -7,13 +7,15 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use arrow::datatypes::{DataType, Field, FieldRef, IntervalUnit, TimeUnit};
-use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
+use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use meridian_proto::SqlType;
 
+use crate::failures::no_such_function;
 use crate::made::{check_spread, column_of};
+use crate::properties::Properties;
 
 /// A type of arguments or results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -61,13 +63,15 @@ pub(crate) struct Form {
     /// Whether the last argument may be repeated.
     pub repeats: bool,
     pub gives: Kind,
+    /// Whether the implementation fails on no value.
+    pub is_total: bool,
     /// The implementation. It gets columns of equal length and returns one of the same length.
     pub run: fn(&[ArrayRef]) -> Result<ArrayRef>,
 }
 
 impl Form {
     pub(crate) const fn new(takes: &'static [Kind], gives: Kind, run: fn(&[ArrayRef]) -> Result<ArrayRef>) -> Self {
-        Self { takes, repeats: false, gives, run }
+        Self { takes, repeats: false, gives, is_total: false, run }
     }
 
     pub(crate) const fn repeated(
@@ -75,7 +79,12 @@ impl Form {
         gives: Kind,
         run: fn(&[ArrayRef]) -> Result<ArrayRef>,
     ) -> Self {
-        Self { takes, repeats: true, gives, run }
+        Self { takes, repeats: true, gives, is_total: false, run }
+    }
+
+    /// Marks a form that fails on no value.
+    pub(crate) const fn total(self) -> Self {
+        Self { is_total: true, ..self }
     }
 
     /// The types to which arguments are converted for this form; `None` if the form does not fit.
@@ -193,7 +202,7 @@ fn texts() -> DataType {
 
 /// A function that is defined by its forms.
 #[derive(Debug)]
-struct Function {
+pub(crate) struct Function {
     name: &'static str,
     forms: &'static [Form],
     signature: Signature,
@@ -244,6 +253,12 @@ impl Function {
     }
 }
 
+impl Properties for Function {
+    fn is_total(&self) -> bool {
+        self.forms.iter().all(|form| form.is_total)
+    }
+}
+
 impl ScalarUDFImpl for Function {
     fn name(&self) -> &str {
         self.name
@@ -257,8 +272,7 @@ impl ScalarUDFImpl for Function {
         if let Some((_, types)) = self.form(types) {
             return Ok(types);
         }
-        let types: Vec<_> = types.iter().map(ToString::to_string).collect();
-        plan_err!("function {}({}) does not exist", self.name, types.join(", "))
+        Err(no_such_function(self.name, types))
     }
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {

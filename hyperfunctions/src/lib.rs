@@ -6,114 +6,49 @@
 
 pub mod failures;
 pub mod made;
-pub mod zone;
-
+pub mod properties;
 mod form;
 
-pub mod arithmetic;
-
-pub mod numerics;
-
-mod numeric_sums;
-
-mod ages;
-mod array_parts;
-mod arrays;
-mod averages;
-pub mod bounded;
-mod bucket;
-mod bucket_range;
-mod byte_parts;
-mod bytes;
-mod dates;
-mod deviations;
-mod distinct_sums;
-mod ends;
-mod extremes;
+mod number;
+mod time;
+mod text;
+mod array;
 mod formatting;
-pub mod gaps;
-mod gathered;
-mod histogram;
-mod interval_sums;
 mod json;
-mod make;
-mod matches;
-mod mathematics;
-mod md5;
-pub mod modifiers;
 mod nulls;
-mod numbers;
-mod ordered_sets;
-mod overlaps;
-pub mod parts;
-mod patterns;
-mod points;
-mod quoting;
-mod rounding;
-mod sizes;
-mod sketches;
-mod statistics;
-mod strings;
-mod substrings;
-pub mod summaries;
-mod sums;
-mod templates;
-pub mod texts;
-mod time_bucket;
-pub mod times;
-mod truncate;
-mod wide_sums;
-mod width_bucket;
+mod aggregate;
 
-pub use bucket::add_interval;
-pub use bucket_range::BucketRange;
+pub use aggregate::{aggregate_functions, summaries};
+pub use array::bounded;
 pub use form::{array_places, json_places};
+pub use number::{arithmetic, numerics};
+pub use text::quoting::quote_identifier;
+pub use text::texts;
+pub use time::bucket::add_interval;
+pub use time::bucket_range::BucketRange;
+pub use time::{gaps, modifiers, parts, times, zone};
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
+use datafusion::logical_expr::ScalarUDF;
 
-pub use quoting::quote_identifier;
+use crate::properties::{Properties, stated_by};
 
 /// All scalar functions. Some replace DataFusion's function of the same name.
 #[must_use]
 pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
-    let mut functions = vec![Arc::new(ScalarUDF::from(time_bucket::TimeBucket::default()))];
-    functions.extend(ages::functions());
-    functions.extend(arithmetic::functions());
-    functions.extend(array_parts::functions());
-    functions.extend(arrays::functions());
-    functions.extend(bounded::functions());
-    functions.extend(byte_parts::functions());
-    functions.extend(bytes::functions());
-    functions.extend(dates::functions());
-    functions.extend(formatting::functions());
-    functions.extend(gaps::functions());
-    functions.extend(json::functions());
-    functions.extend(make::functions());
-    functions.extend(matches::functions());
-    functions.extend(mathematics::functions());
-    functions.extend(modifiers::functions());
-    functions.extend(nulls::functions());
-    functions.extend(numbers::functions());
-    functions.extend(numerics::functions());
-    functions.extend(overlaps::functions());
-    functions.extend(parts::functions());
-    functions.extend(patterns::functions());
-    functions.extend(quoting::functions());
-    functions.extend(rounding::functions());
-    functions.extend(sizes::functions());
-    functions.extend(sketches::functions());
-    functions.extend(strings::functions());
-    functions.extend(substrings::functions());
-    functions.extend(summaries::functions());
-    functions.extend(templates::functions());
-    functions.extend(texts::functions());
-    functions.extend(times::functions());
-    functions.extend(truncate::functions());
-    functions.extend(width_bucket::functions());
-    functions
+    [
+        number::functions(),
+        time::functions(),
+        text::functions(),
+        array::functions(),
+        formatting::functions(),
+        json::functions(),
+        nulls::functions(),
+        aggregate::functions(),
+    ]
+    .concat()
 }
 
 /// The scalar function with this name.
@@ -125,23 +60,34 @@ pub fn scalar_function(name: &str) -> Option<Arc<ScalarUDF>> {
     BY_NAME.get(name).map(Arc::clone)
 }
 
-/// All aggregates. Most of them replace DataFusion's aggregate of the same name.
+/// Whether a function of this crate or of DataFusion returns a value for all arguments.
 #[must_use]
-pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
-    let mut functions = vec![
-        Arc::new(AggregateUDF::from(ends::EndValue::first())),
-        Arc::new(AggregateUDF::from(ends::EndValue::last())),
-        Arc::new(AggregateUDF::from(extremes::Max::default())),
-        Arc::new(AggregateUDF::from(extremes::Min::default())),
-        Arc::new(AggregateUDF::from(sums::Sum::default())),
-        Arc::new(AggregateUDF::from(sums::Avg::default())),
-        Arc::new(AggregateUDF::from(gathered::ArrayAgg::default())),
+pub fn is_total(function: &ScalarUDF) -> bool {
+    const OF_DATAFUSION: [&str; 16] = [
+        "ascii",
+        "bit_length",
+        "btrim",
+        "char_length",
+        "character_length",
+        "coalesce",
+        "greatest",
+        "least",
+        "lower",
+        "ltrim",
+        "nullif",
+        "reverse",
+        "rtrim",
+        "starts_with",
+        "strpos",
+        "upper",
     ];
-    functions.extend(deviations::functions());
-    functions.extend(histogram::functions());
-    functions.extend(ordered_sets::functions());
-    functions.extend(points::functions());
-    functions.extend(sketches::aggregates());
-    functions.extend(statistics::functions());
-    functions
+    stated_by::<form::Function>(function)
+        .or_else(|| stated_by::<array::array_parts::PartFunction>(function))
+        .or_else(|| stated_by::<array::arrays::ArrayFunction>(function))
+        .or_else(|| stated_by::<text::texts::TextFunction>(function))
+        .or_else(|| stated_by::<time::times::TimeFunction>(function))
+        .or_else(|| stated_by::<time::make::Make>(function))
+        .or_else(|| stated_by::<text::bytes::ByteFunction>(function))
+        .or_else(|| stated_by::<number::arithmetic::Arithmetic>(function))
+        .map_or_else(|| OF_DATAFUSION.contains(&function.name()), Properties::is_total)
 }

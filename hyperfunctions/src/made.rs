@@ -7,8 +7,10 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use arrow::array::{ArrayRef, NullBufferBuilder, StringArray};
 use arrow::buffer::{Buffer, OffsetBuffer, ScalarBuffer};
 use bytes::Bytes;
-use datafusion::common::{DataFusionError, Result, ScalarValue, exec_err};
+use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::ColumnarValue;
+
+use crate::failures::refusal;
 
 /// Longest value in PostgreSQL.
 const VALUE_BYTES_MAX: usize = (1 << 30) - 1;
@@ -96,11 +98,11 @@ impl Texts {
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<()> {
         let begun = self.offsets.last().map_or(0, |start| self.bytes.len() - *start as usize);
         if begun.saturating_add(bytes) > VALUE_BYTES_MAX {
-            return exec_err!("requested length too large");
+            return Err(refusal("54000", "requested length too large"));
         }
         let wanted = self.bytes.len().saturating_add(bytes);
         if wanted > i32::MAX as usize {
-            return exec_err!("requested length too large");
+            return Err(refusal("54000", "requested length too large"));
         }
         if wanted > self.share.0 {
             self.share.grow((wanted - self.share.0).next_multiple_of(STEP_BYTES))?;
@@ -178,7 +180,7 @@ mod tests {
     #[test]
     fn what_is_too_long_is_refused_before_it_is_made() {
         let mut texts = Texts::with_rows(1);
-        assert!(matches!(texts.reserve(2 << 30), Err(DataFusionError::Execution(_))));
+        assert!(matches!(texts.reserve(2 << 30), Err(DataFusionError::External(_))));
         assert!(matches!(texts.reserve(900 << 20), Err(DataFusionError::ResourcesExhausted(_))));
         texts.push("still works").unwrap();
         texts.end_value();

@@ -20,7 +20,7 @@ use arrow::array::{Array, ArrayRef, AsArray, Date32Array, StringArray, Timestamp
 use arrow::datatypes::{
     Float32Type, Float64Type, Int32Type, IntervalMonthDayNanoType, Time64MicrosecondType, TimestampMicrosecondType,
 };
-use datafusion::common::{Result, exec_err};
+use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::numeric::Numeric;
 
@@ -28,10 +28,11 @@ use self::number_template::NumberTemplate;
 use self::number_writing::write_numeric;
 use self::time_template::{Node, parse};
 use self::time_writing::Moment;
-use crate::ages::of_seconds;
+use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::numerics::{Numbers, collect};
-use crate::zone::Zone;
+use crate::number::numerics::{Numbers, collect};
+use crate::time::ages::of_seconds;
+use crate::time::zone::Zone;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Date, Double, Exact, Integer, Interval, Real, Text, Time, Timestamp, Timestamptz, Unlimited};
@@ -106,7 +107,7 @@ fn zone_of(columns: &[ArrayRef], row: usize) -> Result<Zone> {
     let Some(zones) = columns.get(2).map(texts_of) else { return Ok(Zone::UTC) };
     match Zone::parse(zones.value(row)) {
         Some(zone) => Ok(zone),
-        None => exec_err!("time zone \"{}\" not recognized", zones.value(row)),
+        None => Err(refusal("22023", format!("time zone \"{}\" not recognized", zones.value(row)))),
     }
 }
 

@@ -5,7 +5,7 @@ use meridian_proto::numeric::{Decimal, Natural, Numeric};
 
 use super::number_template::{NumberTemplate, Pattern};
 use crate::failures::refusal;
-use crate::numerics::refused;
+use crate::number::numerics::refused;
 
 /// Scale of the power of ten by which PostgreSQL multiplies for `V`.
 const POWER_SCALE: u32 = 16;

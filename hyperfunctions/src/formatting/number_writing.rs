@@ -3,7 +3,7 @@
 //! Digits are written position by position. The number's own digits fill the template's positions before the point from
 //! the right; blanks or zeros fill the rest. A number that does not fit is written as `#`.
 
-use datafusion::common::{DataFusionError, Result};
+use datafusion::common::Result;
 use meridian_proto::numeric::{self, Numeric};
 
 use super::number_template::{Anchor, NumberTemplate, Pattern};
@@ -53,8 +53,7 @@ impl Decimal {
     fn write(&self, template: &NumberTemplate) -> Result<String> {
         if template.is_roman {
             let whole = self.rounded(0, 0).signed();
-            let whole =
-                whole.parse::<i32>().map_err(|_| DataFusionError::Execution("integer out of range".to_owned()))?;
+            let whole = whole.parse::<i32>().map_err(|_| refusal("22003", "integer out of range"))?;
             return Ok(write_roman(whole.into(), template));
         }
         if template.is_scientific {

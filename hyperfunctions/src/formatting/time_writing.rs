@@ -6,9 +6,9 @@ use meridian_proto::calendar::{date_of, days_of, weekday};
 use meridian_proto::time::US_PER_DAY;
 
 use super::time_template::{Field, Letters, Node, Part};
-use crate::bucket::out_of_range;
 use crate::failures::refusal;
-use crate::zone::Zone;
+use crate::time::bucket::out_of_range;
+use crate::time::zone::Zone;
 
 pub(super) const MONTHS: [&str; 12] = [
     "January",

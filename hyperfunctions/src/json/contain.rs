@@ -11,10 +11,10 @@ use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Bool, Jsonb, Text, Texts};
-    static CONTAINS: &[Form] = &[Form::new(&[Jsonb, Jsonb], Bool, contain)];
-    static EXISTS: &[Form] = &[Form::new(&[Jsonb, Text], Bool, exist)];
-    static ANY: &[Form] = &[Form::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, false))];
-    static ALL: &[Form] = &[Form::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, true))];
+    static CONTAINS: &[Form] = &[Form::new(&[Jsonb, Jsonb], Bool, contain).total()];
+    static EXISTS: &[Form] = &[Form::new(&[Jsonb, Text], Bool, exist).total()];
+    static ANY: &[Form] = &[Form::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, false)).total()];
+    static ALL: &[Form] = &[Form::new(&[Jsonb, Texts], Bool, |columns| exist_among(columns, true)).total()];
     of_forms(&[
         ("jsonb_contains", CONTAINS),
         ("jsonb_exists", EXISTS),

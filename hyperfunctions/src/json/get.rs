@@ -17,18 +17,19 @@ use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{BigInt, Integer, Jsonb, Jsonbs, Text, Texts};
     static GET: &[Form] = &[
-        Form::new(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_key)),
-        Form::new(&[Jsonb, BigInt], Jsonb, |columns| found(columns, as_is, by_index)),
-        Form::new(&[Jsonb, Texts], Jsonb, |columns| found(columns, as_is, by_path)),
+        Form::new(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_key)).total(),
+        Form::new(&[Jsonb, BigInt], Jsonb, |columns| found(columns, as_is, by_index)).total(),
+        Form::new(&[Jsonb, Texts], Jsonb, |columns| found(columns, as_is, by_path)).total(),
     ];
     static GET_TEXT: &[Form] = &[
-        Form::new(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_key)),
-        Form::new(&[Jsonb, BigInt], Text, |columns| found(columns, text_of, by_index)),
-        Form::new(&[Jsonb, Texts], Text, |columns| found(columns, text_of, by_path)),
+        Form::new(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_key)).total(),
+        Form::new(&[Jsonb, BigInt], Text, |columns| found(columns, text_of, by_index)).total(),
+        Form::new(&[Jsonb, Texts], Text, |columns| found(columns, text_of, by_path)).total(),
     ];
-    static STEPS: &[Form] = &[Form::repeated(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_steps))];
-    static STEPS_TEXT: &[Form] = &[Form::repeated(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_steps))];
-    static TYPE: &[Form] = &[Form::new(&[Jsonb], Text, types)];
+    static STEPS: &[Form] = &[Form::repeated(&[Jsonb, Text], Jsonb, |columns| found(columns, as_is, by_steps)).total()];
+    static STEPS_TEXT: &[Form] =
+        &[Form::repeated(&[Jsonb, Text], Text, |columns| found(columns, text_of, by_steps)).total()];
+    static TYPE: &[Form] = &[Form::new(&[Jsonb], Text, types).total()];
     static LENGTH: &[Form] = &[Form::new(&[Jsonb], Integer, lengths)];
     static ELEMENTS: &[Form] = &[Form::new(&[Jsonb], Jsonbs, |columns| lists(columns, as_is, elements))];
     static ELEMENT_TEXTS: &[Form] = &[Form::new(&[Jsonb], Texts, |columns| lists(columns, text_of, elements))];

@@ -26,7 +26,7 @@ const ZERO: u8 = 2;
 const POSITIVE: u8 = 3;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
-    static ORDER: &[Form] = &[Form::new(&[Kind::Jsonb], Kind::Bytes, orders)];
+    static ORDER: &[Form] = &[Form::new(&[Kind::Jsonb], Kind::Bytes, orders).total()];
     of_forms(&[("jsonb_order", ORDER)])
 }
 

@@ -4,6 +4,7 @@
 use std::error::Error;
 use std::io::ErrorKind;
 
+use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use datafusion::common::{DataFusionError, SchemaError};
 use meridian_hyperfunctions::failures::{self, Failure, between, first_line, pg_type};
@@ -161,6 +162,24 @@ fn schema_error(error: &SchemaError) -> SqlError {
 
 const NO_MATCH_HINT: &str =
     "No function matches the given name and argument types. You might need to add explicit type casts.";
+
+/// Refuses a call with arguments of these types.
+pub(super) fn no_function(name: &str, types: &[DataType]) -> DataFusionError {
+    let types: Vec<_> = types.iter().map(type_name).collect();
+    let message = format!("function {name}({}) does not exist", types.join(", "));
+    external(SqlError::new("42883", message).with_hint(NO_MATCH_HINT))
+}
+
+/// Refuses an operator between operands of these types. A prefix operator has no left one.
+pub(super) fn no_operator(left: Option<&DataType>, operator: &str, right: &DataType) -> DataFusionError {
+    let left = left.map(|left| type_name(left) + " ").unwrap_or_default();
+    let message = format!("operator does not exist: {left}{operator} {}", type_name(right));
+    external(SqlError::new("42883", message).with_hint(NO_OPERATOR_HINT))
+}
+
+fn type_name(data_type: &DataType) -> String {
+    pg_type(&data_type.to_string()).to_owned()
+}
 
 fn plan_error(message: &str) -> SqlError {
     // DataFusion compiles regular expressions while it simplifies a plan.
@@ -425,7 +444,8 @@ mod tests {
 
     #[test]
     fn failures_keep_their_words_on_every_way() {
-        let negative = || DataFusionError::Execution("cannot take logarithm of a negative number".to_owned());
+        let negative =
+            || meridian_hyperfunctions::failures::refusal("2201E", "cannot take logarithm of a negative number");
         let arrow = |error: ArrowError| DataFusionError::ArrowError(Box::new(error), None);
         for error in [negative(), arrow(ArrowError::from(negative())), negative().context("while it ran")] {
             check(error, "2201E", "cannot take logarithm of a negative number");

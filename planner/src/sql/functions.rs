@@ -20,6 +20,7 @@ pub(crate) mod untyped;
 
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::{Expr, ScalarUDF};
+use meridian_hyperfunctions::properties::{Properties, stated_by};
 
 /// Calls a function that both gateways and shards have.
 pub(crate) fn called(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
@@ -29,20 +30,22 @@ pub(crate) fn called(name: &str, arguments: Vec<Expr>) -> Result<Expr> {
     }
 }
 
-/// Whether a gateway's function is constant: the same arguments give the same result in all statements whose sessions
-/// have the same time zone and formats.
+/// Whether a plan that calls this function of a gateway may be cached.
 pub(crate) fn is_lasting(function: &ScalarUDF) -> bool {
-    const NAMES: [&str; 10] = [
-        "to_text",
-        "to_texts",
-        "to_json",
-        "from_text",
-        "typed",
-        "as_jsonb",
-        "spread",
-        "only_one",
-        "compare_any",
-        "compare_all",
-    ];
-    NAMES.contains(&function.name()) && !convert::reads_times(function)
+    properties(function).is_some_and(Properties::is_lasting)
+}
+
+/// Whether a function returns a value for all arguments.
+pub(crate) fn is_total(function: &ScalarUDF) -> bool {
+    properties(function).map_or_else(|| meridian_hyperfunctions::is_total(function), Properties::is_total)
+}
+
+fn properties(function: &ScalarUDF) -> Option<&dyn Properties> {
+    stated_by::<convert::Convert>(function)
+        .or_else(|| stated_by::<json::ToJson>(function))
+        .or_else(|| stated_by::<quantified::Quantified>(function))
+        .or_else(|| stated_by::<single::OnlyOne>(function))
+        .or_else(|| stated_by::<spread::Spread>(function))
+        .or_else(|| stated_by::<typed::Typed>(function))
+        .or_else(|| stated_by::<untyped::Marked>(function))
 }

@@ -25,6 +25,7 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalPlan, Operator, Projection, lit};
 
+use super::functions::is_total;
 use super::functions::spread::{is_spread, spread};
 
 /// Guards the conditions of a plan, and marks long constants that would be copied for many rows.
@@ -196,68 +197,6 @@ fn may_fail(expr: &Expr, schema: &DFSchema) -> bool {
     expr.exists(|expr| Ok(fails_itself(expr, schema))).unwrap_or(true)
 }
 
-/// Functions that return a value for all arguments. All others are assumed to fail.
-const TOTAL: [&str; 58] = [
-    "array_contains",
-    "array_overlaps",
-    "array_positions",
-    "array_range",
-    "array_remove",
-    "array_replace",
-    "array_subscript",
-    "as_jsonb",
-    "ascii",
-    "bit_length",
-    "btrim",
-    "cardinality",
-    "cast_char",
-    "cast_varchar",
-    "char_length",
-    "character_length",
-    "coalesce",
-    "compare_all",
-    "compare_any",
-    "greatest",
-    "interval_order",
-    "isfinite",
-    "json_get",
-    "json_get_text",
-    "jsonb_contains",
-    "jsonb_exists",
-    "jsonb_exists_all",
-    "jsonb_exists_any",
-    "jsonb_extract_path",
-    "jsonb_extract_path_text",
-    "jsonb_order",
-    "jsonb_typeof",
-    "least",
-    "left",
-    "length",
-    "lower",
-    "ltrim",
-    "md5",
-    "nullif",
-    "numeric_absolute",
-    "numeric_key",
-    "numeric_negate",
-    "numeric_to_double",
-    "numeric_value",
-    "octet_length",
-    "overlaps",
-    "pad_char",
-    "reverse",
-    "right",
-    "round_half_even",
-    "rtrim",
-    "starts_with",
-    "strpos",
-    "timestamp_to_date",
-    "to_json",
-    "to_text",
-    "typed",
-    "upper",
-];
-
 fn fails_itself(expr: &Expr, schema: &DFSchema) -> bool {
     match expr {
         Expr::BinaryExpr(binary) => operator_fails(binary),
@@ -266,7 +205,7 @@ fn fails_itself(expr: &Expr, schema: &DFSchema) -> bool {
             let to = cast.field.data_type();
             !cast.expr.get_type(schema).is_ok_and(|from| fits_always(&from, to))
         }
-        Expr::ScalarFunction(function) => !TOTAL.contains(&function.func.name()),
+        Expr::ScalarFunction(function) => !is_total(&function.func),
         Expr::ScalarSubquery(_) | Expr::InSubquery(_) | Expr::Exists(_) | Expr::SetComparison(_) => true,
         _ => false,
     }

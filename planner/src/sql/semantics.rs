@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Case, Cast, InList, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
@@ -29,7 +29,7 @@ use meridian_proto::modifier::{MODIFIER_KEY, Modifier};
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, UTC};
 
 use super::environment::Environment;
-use super::errors::external;
+use super::errors::{external, no_function};
 use super::functions::called;
 use super::functions::convert::{from_text, to_text, to_texts};
 use super::functions::json::to_json;
@@ -449,8 +449,7 @@ impl Rewrite<'_> {
             }
             let is_literal = matches!(argument, Expr::Literal(..) | Expr::Placeholder(_));
             if !is_literal {
-                let names = types.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-                return plan_err!("function {}({names}) does not exist", function.func.name());
+                return Err(no_function(function.func.name(), &types));
             }
             *argument = from_text(std::mem::replace(argument, lit(0)), SqlType::Jsonb, &self.environment.format);
             changed = true;

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
-use datafusion::common::{DFSchema, Result, ScalarValue, plan_err};
+use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Case, InList, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
@@ -19,7 +19,7 @@ use meridian_proto::SqlType;
 
 use super::comparisons::{base_name, known_type};
 use super::environment::Environment;
-use super::errors::external;
+use super::errors::{external, no_function};
 use super::floats::COMMON_TYPE_FUNCTIONS;
 use super::functions::convert::constant;
 use super::functions::untyped::untyped_literal;
@@ -159,8 +159,7 @@ impl Untyped {
         let places = array_places(&function.func, &types);
         for place in &places {
             if !is_untyped(&function.args[*place]) {
-                let names = types.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
-                return plan_err!("function {}({names}) does not exist", function.func.name());
+                return Err(no_function(function.func.name(), &types));
             }
             self.read(&mut function.args[*place], &SqlType::Array(Box::new(SqlType::Text)))?;
         }

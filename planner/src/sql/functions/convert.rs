@@ -11,6 +11,7 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_hyperfunctions::properties::Properties;
 use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
 use meridian_proto::SqlType;
 
@@ -25,7 +26,7 @@ enum Direction {
 }
 
 #[derive(Debug)]
-struct Convert {
+pub(crate) struct Convert {
     direction: Direction,
     sql_type: SqlType,
     format: Arc<Format>,
@@ -67,17 +68,9 @@ pub(crate) fn to_texts(argument: Expr, element: SqlType, format: &Arc<Format>) -
     function(Direction::ToTexts, element, format, argument)
 }
 
-/// Whether a function reads texts as times. Texts such as `now` and `today` mean another time in each statement.
+/// Whether a function reads texts as times.
 pub(crate) fn reads_times(function: &ScalarUDF) -> bool {
-    fn is_time(sql_type: &SqlType) -> bool {
-        match sql_type {
-            SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date | SqlType::Time => true,
-            SqlType::Array(element) => is_time(element),
-            _ => false,
-        }
-    }
-    let convert = function.inner().downcast_ref::<Convert>();
-    convert.is_some_and(|convert| convert.direction == Direction::FromText && is_time(&convert.sql_type))
+    function.inner().downcast_ref::<Convert>().is_some_and(|convert| !convert.is_lasting())
 }
 
 /// Reads the text of a constant as a value of `sql_type`.
@@ -97,6 +90,16 @@ pub(crate) fn cast_value(value: &ScalarValue, wanted: &SqlType, format: &Format)
     match meridian_pgtypes::to_text(&given, &value.to_array()?, 0, format) {
         Some(text) => constant(&text, wanted, format),
         None => ScalarValue::try_from(&wanted.arrow()),
+    }
+}
+
+impl Properties for Convert {
+    fn is_total(&self) -> bool {
+        self.direction == Direction::ToText
+    }
+
+    fn is_lasting(&self) -> bool {
+        self.direction != Direction::FromText || !is_time(&self.sql_type)
     }
 }
 
@@ -179,5 +182,14 @@ impl Convert {
             builder.append_value(String::from_utf8_lossy(&text));
         }
         Arc::new(builder.finish())
+    }
+}
+
+/// Texts such as `now` and `today` mean another value of these types in each statement.
+fn is_time(sql_type: &SqlType) -> bool {
+    match sql_type {
+        SqlType::Timestamptz | SqlType::Timestamp | SqlType::Date | SqlType::Time => true,
+        SqlType::Array(element) => is_time(element),
+        _ => false,
     }
 }

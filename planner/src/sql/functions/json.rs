@@ -12,6 +12,7 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_hyperfunctions::properties::Properties;
 use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
 use meridian_proto::SqlType;
 
@@ -24,7 +25,7 @@ pub(crate) fn to_json(value: Expr, sql_type: SqlType, format: &Arc<Format>) -> E
 }
 
 #[derive(Debug)]
-struct ToJson {
+pub(crate) struct ToJson {
     sql_type: SqlType,
     format: Arc<Format>,
     signature: Signature,
@@ -41,6 +42,16 @@ impl Eq for ToJson {}
 impl Hash for ToJson {
     fn hash<H: Hasher>(&self, state: &mut H) {
         self.sql_type.hash(state);
+    }
+}
+
+impl Properties for ToJson {
+    fn is_total(&self) -> bool {
+        true
+    }
+
+    fn is_lasting(&self) -> bool {
+        true
     }
 }
 

@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
 };
 use meridian_hyperfunctions::made::column_of;
+use meridian_hyperfunctions::properties::Properties;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Comparison {
@@ -57,10 +58,20 @@ pub(crate) fn quantified(value: Expr, comparison: Comparison, all: bool, array: 
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Quantified {
+pub(crate) struct Quantified {
     comparison: Comparison,
     all: bool,
     signature: Signature,
+}
+
+impl Properties for Quantified {
+    fn is_total(&self) -> bool {
+        true
+    }
+
+    fn is_lasting(&self) -> bool {
+        true
+    }
 }
 
 impl ScalarUDFImpl for Quantified {

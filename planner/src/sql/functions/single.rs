@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_hyperfunctions::properties::Properties;
 
 use crate::error::SqlError;
 use crate::sql::errors::external;
@@ -121,8 +122,14 @@ impl Accumulator for FirstValues {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct OnlyOne {
+pub(crate) struct OnlyOne {
     signature: Signature,
+}
+
+impl Properties for OnlyOne {
+    fn is_lasting(&self) -> bool {
+        true
+    }
 }
 
 impl ScalarUDFImpl for OnlyOne {

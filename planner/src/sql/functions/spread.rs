@@ -7,6 +7,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_hyperfunctions::made::check_spread;
+use meridian_hyperfunctions::properties::Properties;
 
 /// Size from which a constant is checked against the number of its rows.
 const LONG_BYTES: usize = 64 << 10;
@@ -34,8 +35,14 @@ pub(crate) fn is_spread(function: &ScalarFunction) -> bool {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Spread {
+pub(crate) struct Spread {
     signature: Signature,
+}
+
+impl Properties for Spread {
+    fn is_lasting(&self) -> bool {
+        true
+    }
 }
 
 impl ScalarUDFImpl for Spread {

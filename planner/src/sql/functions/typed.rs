@@ -7,6 +7,7 @@ use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_hyperfunctions::properties::Properties;
 use meridian_proto::SqlType;
 
 /// Returns the value unchanged. Only its field changes: it has the type `sql_type` and is nullable.
@@ -15,9 +16,19 @@ pub(crate) fn typed(value: Expr, sql_type: SqlType) -> Expr {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Typed {
+pub(crate) struct Typed {
     sql_type: SqlType,
     signature: Signature,
+}
+
+impl Properties for Typed {
+    fn is_total(&self) -> bool {
+        true
+    }
+
+    fn is_lasting(&self) -> bool {
+        true
+    }
 }
 
 impl ScalarUDFImpl for Typed {

@@ -9,6 +9,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility, lit,
 };
 use meridian_hyperfunctions::numerics::UNLIMITED;
+use meridian_hyperfunctions::properties::Properties;
 use meridian_proto::SqlType;
 
 use crate::sql::names::HIDDEN;
@@ -30,7 +31,7 @@ enum Kind {
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Marked {
+pub(crate) struct Marked {
     kind: Kind,
     signature: Signature,
 }
@@ -64,6 +65,16 @@ fn marked(expr: &Expr, kind: Kind) -> Option<&Expr> {
 pub(crate) fn as_double(number: &mut Expr) {
     if let Some(function) = find(AS_DOUBLE) {
         *number = function.call(vec![std::mem::replace(number, lit(0))]);
+    }
+}
+
+impl Properties for Marked {
+    fn is_total(&self) -> bool {
+        matches!(self.kind, Kind::Jsonb)
+    }
+
+    fn is_lasting(&self) -> bool {
+        matches!(self.kind, Kind::Jsonb)
     }
 }
 

@@ -1,0 +1,49 @@
+//! Aggregates, and the functions that read their summaries.
+//!
+//! Modules in order; each uses only those above it.
+
+pub(crate) mod averages;
+pub(crate) mod deviations;
+pub(crate) mod numeric_sums;
+pub(crate) mod distinct_sums;
+pub(crate) mod ends;
+pub(crate) mod extremes;
+pub(crate) mod gathered;
+pub(crate) mod histogram;
+pub(crate) mod interval_sums;
+pub(crate) mod ordered_sets;
+pub mod summaries;
+pub(crate) mod points;
+pub(crate) mod sketches;
+pub(crate) mod statistics;
+pub(crate) mod wide_sums;
+pub(crate) mod sums;
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
+
+pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    [summaries::functions(), sketches::functions()].concat()
+}
+
+/// All aggregates. Most of them replace DataFusion's aggregate of the same name.
+#[must_use]
+pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
+    let mut functions = vec![
+        Arc::new(AggregateUDF::from(ends::EndValue::first())),
+        Arc::new(AggregateUDF::from(ends::EndValue::last())),
+        Arc::new(AggregateUDF::from(extremes::Max::default())),
+        Arc::new(AggregateUDF::from(extremes::Min::default())),
+        Arc::new(AggregateUDF::from(sums::Sum::default())),
+        Arc::new(AggregateUDF::from(sums::Avg::default())),
+        Arc::new(AggregateUDF::from(gathered::ArrayAgg::default())),
+    ];
+    functions.extend(deviations::functions());
+    functions.extend(histogram::functions());
+    functions.extend(ordered_sets::functions());
+    functions.extend(points::functions());
+    functions.extend(sketches::aggregates());
+    functions.extend(statistics::functions());
+    functions
+}

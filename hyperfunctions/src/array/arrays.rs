@@ -1,0 +1,132 @@
+//! `array_length`, `array_upper`, `array_lower` and `cardinality` with PostgreSQL's result type, integer, and with NULL
+//! for the length of an empty array. Also `array_dims`.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, Int32Array, StringArray};
+use arrow::datatypes::{DataType, Int64Type};
+use datafusion::common::{Result, ScalarValue, internal_err};
+use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+
+use crate::failures::no_such_function;
+use crate::form::{Form, Kind as Type, functions as of_forms};
+use crate::made::column_of;
+use crate::properties::Properties;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+enum Kind {
+    Length,
+    /// The same as the length, since arrays begin at 1.
+    Upper,
+    Lower,
+    Cardinality,
+}
+
+#[derive(Debug, PartialEq, Eq, Hash)]
+pub(crate) struct ArrayFunction {
+    kind: Kind,
+    signature: Signature,
+}
+
+/// All functions of this module.
+#[must_use]
+pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    let function = |kind| {
+        let signature = Signature::user_defined(Volatility::Immutable);
+        Arc::new(ScalarUDF::from(ArrayFunction { kind, signature }))
+    };
+    static DIMENSIONS: &[Form] = &[Form::new(&[Type::Array], Type::Text, dimensions)];
+    let mut functions: Vec<_> =
+        [Kind::Length, Kind::Upper, Kind::Lower, Kind::Cardinality].into_iter().map(function).collect();
+    functions.extend(of_forms(&[("array_dims", DIMENSIONS)]));
+    functions
+}
+
+/// The dimensions as text, such as `[1:3]`.
+fn dimensions(columns: &[ArrayRef]) -> Result<ArrayRef> {
+    let one = |length: Option<i32>| length.filter(|length| *length > 0).map(|length| format!("[1:{length}]"));
+    Ok(Arc::new(lengths(&columns[0]).map(one).collect::<StringArray>()))
+}
+
+impl Properties for ArrayFunction {
+    fn is_total(&self) -> bool {
+        matches!(self.kind, Kind::Cardinality)
+    }
+}
+
+impl ScalarUDFImpl for ArrayFunction {
+    fn name(&self) -> &str {
+        match self.kind {
+            Kind::Length => "array_length",
+            Kind::Upper => "array_upper",
+            Kind::Lower => "array_lower",
+            Kind::Cardinality => "cardinality",
+        }
+    }
+
+    fn signature(&self) -> &Signature {
+        &self.signature
+    }
+
+    fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        match (self.kind, types) {
+            (Kind::Length | Kind::Upper | Kind::Lower, [DataType::List(item), dimension]) if dimension.is_integer() => {
+                return Ok(vec![DataType::List(Arc::clone(item)), DataType::Int64]);
+            }
+            (Kind::Cardinality, [DataType::List(_)]) => return Ok(types.to_vec()),
+            _ => {}
+        }
+        Err(no_such_function(self.name(), types))
+    }
+
+    fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
+        Ok(DataType::Int32)
+    }
+
+    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
+        let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
+        let rows = if whole { 1 } else { args.number_rows };
+        let lengths = match (self.kind, args.args.as_slice()) {
+            (Kind::Cardinality, [array]) => {
+                let arrays = column_of(array, rows)?;
+                lengths(&arrays).collect::<Int32Array>()
+            }
+            (_, [array, dimension]) => {
+                let (arrays, dimensions) = (column_of(array, rows)?, dimension.to_array(rows)?);
+                let dimensions = dimensions.as_primitive::<Int64Type>().iter();
+                // Arrays have one dimension; an empty array has none.
+                let is_lower = self.kind == Kind::Lower;
+                let first = |(length, dimension): (Option<i32>, Option<i64>)| {
+                    let length = length.filter(|length| dimension == Some(1) && *length > 0);
+                    length.map(|length| if is_lower { 1 } else { length })
+                };
+                lengths(&arrays).zip(dimensions).map(first).collect()
+            }
+            _ => return internal_err!("{} with {} arguments", self.name(), args.args.len()),
+        };
+        let lengths: ArrayRef = Arc::new(lengths);
+        if whole {
+            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&lengths, 0)?));
+        }
+        Ok(ColumnarValue::Array(lengths))
+    }
+}
+
+fn lengths(arrays: &ArrayRef) -> impl Iterator<Item = Option<i32>> {
+    let list = arrays.as_list::<i32>();
+    (0..list.len()).map(move |row| list.is_valid(row).then(|| list.value_length(row)))
+}
+
+#[cfg(test)]
+mod tests {
+    use arrow::array::ListArray;
+
+    use super::*;
+
+    #[test]
+    fn lengths_are_told_of_what_is_there() {
+        let values = vec![Some(vec![Some(1), None]), Some(vec![]), None];
+        let arrays: ArrayRef = Arc::new(ListArray::from_iter_primitive::<Int64Type, _, _>(values));
+        assert_eq!(lengths(&arrays).collect::<Vec<_>>(), [Some(2), Some(0), None]);
+    }
+}

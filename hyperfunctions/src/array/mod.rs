@@ -1,0 +1,15 @@
+//! Functions of arrays.
+//!
+//! Modules in order; each uses only those above it.
+
+pub(crate) mod array_parts;
+pub(crate) mod arrays;
+pub mod bounded;
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::ScalarUDF;
+
+pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    [array_parts::functions(), arrays::functions(), bounded::functions()].concat()
+}

@@ -1,0 +1,33 @@
+//! Functions of texts, bytes and patterns.
+//!
+//! Modules in order; each uses only those above it.
+
+pub(crate) mod byte_parts;
+pub(crate) mod bytes;
+pub(crate) mod patterns;
+pub(crate) mod matches;
+pub(crate) mod md5;
+pub(crate) mod quoting;
+pub(crate) mod strings;
+pub(crate) mod substrings;
+pub(crate) mod templates;
+pub mod texts;
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::ScalarUDF;
+
+pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    [
+        byte_parts::functions(),
+        bytes::functions(),
+        patterns::functions(),
+        matches::functions(),
+        quoting::functions(),
+        strings::functions(),
+        substrings::functions(),
+        templates::functions(),
+        texts::functions(),
+    ]
+    .concat()
+}

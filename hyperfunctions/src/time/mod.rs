@@ -1,0 +1,37 @@
+//! Functions of dates, times and intervals, and buckets of time.
+//!
+//! Modules in order; each uses only those above it.
+
+pub mod zone;
+pub(crate) mod bucket;
+pub(crate) mod ages;
+pub(crate) mod bucket_range;
+pub(crate) mod dates;
+pub mod parts;
+pub(crate) mod make;
+pub mod modifiers;
+pub(crate) mod overlaps;
+pub(crate) mod time_bucket;
+pub mod gaps;
+pub mod times;
+pub(crate) mod truncate;
+
+use std::sync::Arc;
+
+use datafusion::logical_expr::ScalarUDF;
+
+pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
+    [
+        ages::functions(),
+        dates::functions(),
+        parts::functions(),
+        make::functions(),
+        modifiers::functions(),
+        overlaps::functions(),
+        gaps::functions(),
+        times::functions(),
+        truncate::functions(),
+        vec![Arc::new(ScalarUDF::from(time_bucket::TimeBucket::default()))],
+    ]
+    .concat()
+}
