@@ -11,6 +11,7 @@
 //! Modules in order; each uses only those above it.
 
 pub mod bridge;
+mod gates;
 pub mod identity;
 mod lock_calls;
 mod locks;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use meridian_engine::Shard;
-use meridian_proto::{Refusal, TransactionId, Ts, wire};
+use meridian_proto::{Refusal, TransactionId, wire};
 use tokio::time::Instant;
 
 use crate::bridge::Lane;
@@ -66,6 +66,3 @@ impl Inner {
         wire::WaitsResponse { waits: self.locks.waits().into_iter().map(wait).collect() }
     }
 }
-
-/// Rows with the snapshot at which they were read.
-pub type SeenRows = (std::sync::Arc<meridian_engine::DeletedRows>, Ts);

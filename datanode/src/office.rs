@@ -15,8 +15,8 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVers
 use tokio::time::Instant;
 
 use crate::bridge::{Lane, ShardHandle};
+use crate::gates::Gates;
 use crate::request::ChunkRef;
-use crate::seal::Gates;
 
 /// Longest wait for a view as new as the one behind a request.
 const CATALOG_WAIT: Duration = Duration::from_secs(2);

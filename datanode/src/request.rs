@@ -13,7 +13,6 @@ use meridian_proto::{
     WIRE_VERSION, wire,
 };
 
-use crate::lock_calls::SeenRows;
 use crate::locks::Wanted;
 
 /// A chunk with its epoch, as the sender knows them.
@@ -335,6 +334,9 @@ fn required<T>(value: Option<T>, otherwise: &str) -> Result<T, Refusal> {
 fn protocol<T>(reason: impl Into<String>) -> Result<T, Refusal> {
     Err(Refusal::Protocol(reason.into()))
 }
+
+/// Rows with the snapshot at which they were read.
+pub type SeenRows = (std::sync::Arc<meridian_engine::DeletedRows>, Ts);
 
 #[cfg(test)]
 mod tests {

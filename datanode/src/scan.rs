@@ -11,7 +11,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
 
 use arrow::array::{ArrayRef, AsArray, RecordBatch, RecordBatchOptions, UInt32Array};
-use arrow::compute::{SortOptions, take_record_batch};
+use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::error::{DataFusionError, Result as DataFusionResult};
 use datafusion::execution::SendableRecordBatchStream;
@@ -27,8 +27,8 @@ use futures::future::{Either, select, try_join_all};
 use meridian_engine::pace::breathe_reading;
 use meridian_engine::scan::BATCH_ROWS_MAX;
 use meridian_engine::{
-    Answered, BucketSearch, Ends, Fact, Facts, GroupMemory, Scan, ScanMemory, ScanStatistics, ScanStream, Series,
-    SeriesPredicate, SeriesSearch, Shard, SortColumn, SortedScan, Value, Want,
+    Answered, BucketSearch, Fact, Facts, GroupMemory, Scan, ScanMemory, ScanStatistics, ScanStream, SeriesPredicate,
+    SeriesSearch, Shard, SortColumn, SortedScan, Value, Want,
 };
 use meridian_fragment::{
     Bound, BucketStates, ChunkScanExec, ChunkSource, KeyPredicate, OperatorPool, TopRows, any_of, key_predicate,
@@ -373,14 +373,14 @@ impl LeafReader<'_> {
     /// Reads all chunks at once, since the next row in order may come from any of them.
     async fn serve_sorted(
         &self,
-        order: &[meridian_fragment::SortColumn],
+        order: &[SortColumn],
         bounds: Vec<meridian_engine::Bound>,
         any_of: Vec<Vec<meridian_engine::Bound>>,
         open: &Open,
     ) {
         let scans = self.work.chunks.iter().map(|chunk| self.scan_of(chunk, &bounds, &any_of, open)).collect();
         let predicates = row_predicates(&self.work.plan).into_iter().map(series_predicate).collect();
-        let order = order.iter().map(engine_sort).collect();
+        let order = order.to_vec();
         let scan = SortedScan { scans, order, predicates: Rc::new(predicates) };
         let mut stream = match self.shard.scan_sorted(scan) {
             Ok(stream) => stream.counted_in(&self.memory),
@@ -432,16 +432,13 @@ impl LeafReader<'_> {
                 let predicates = row_predicates(&self.work.plan);
                 Want::Rows(Rc::new(predicates.into_iter().map(series_predicate).collect()))
             }
-            meridian_fragment::Want::Series(series) => {
-                let ends = Ends { first: series.first, last: series.last };
-                Want::Series(SeriesSearch::new(Series { key: series.key.clone(), time: series.time, ends }))
-            }
-            meridian_fragment::Want::Facts(facts) => Want::Facts(facts.iter().map(engine_fact).collect()),
+            meridian_fragment::Want::Series(series) => Want::Series(SeriesSearch::new(series.clone())),
+            meridian_fragment::Want::Facts(facts) => Want::Facts(facts.clone()),
             // Groups can be built only if the whole predicate is known here. Otherwise plain rows are read.
             meridian_fragment::Want::Buckets(buckets) => match key_predicate(&self.work.plan) {
                 Some(predicate) => {
                     let predicate = predicate.map(series_predicate);
-                    Want::Buckets(BucketSearch::new(engine_buckets(buckets), predicate, self.group_memory()))
+                    Want::Buckets(BucketSearch::new(buckets.clone(), predicate, self.group_memory()))
                 }
                 None => Want::default(),
             },
@@ -562,58 +559,16 @@ fn sum(a: ScanStatistics, b: ScanStatistics) -> ScanStatistics {
     }
 }
 
-fn engine_buckets(buckets: &meridian_fragment::Buckets) -> meridian_engine::Buckets {
-    let grid = |grid: meridian_fragment::Grid| meridian_engine::Grid { width: grid.width, origin: grid.origin };
-    let top = |top: meridian_fragment::Top| meridian_engine::Top { count: top.count, newest: top.newest };
-    meridian_engine::Buckets {
-        key: buckets.key.clone(),
-        time: buckets.time,
-        grid: buckets.grid.map(grid),
-        measures: buckets.measures.iter().map(|measure| engine_measure(*measure)).collect(),
-        top: buckets.top.map(top),
-    }
-}
-
-fn engine_measure(measure: meridian_fragment::Measure) -> meridian_engine::Measure {
-    use meridian_engine::Measure as To;
-    use meridian_fragment::Measure as From;
-    match measure {
-        From::Rows => To::Rows,
-        From::Count(column) => To::Count(column),
-        From::Sum(column) => To::Sum(column),
-        From::Min(column) => To::Min(column),
-        From::Max(column) => To::Max(column),
-        From::First(column) => To::First(column),
-        From::FirstTime => To::FirstTime,
-        From::Last(column) => To::Last(column),
-        From::LastTime => To::LastTime,
-    }
-}
-
 /// A predicate that fails on a series excludes nothing. The plain scan fails in the same way and reports the error.
 fn series_predicate(predicate: KeyPredicate) -> SeriesPredicate {
     let columns = predicate.columns.clone();
     SeriesPredicate { columns, test: Box::new(move |columns| predicate.test(columns).ok()) }
 }
 
-fn engine_sort(by: &meridian_fragment::SortColumn) -> SortColumn {
-    let SortOptions { descending, nulls_first } = by.options;
-    SortColumn { column: by.column, descending, nulls_first }
-}
-
-fn engine_fact(fact: &meridian_fragment::Fact) -> Fact {
-    match *fact {
-        meridian_fragment::Fact::Rows => Fact::Rows,
-        meridian_fragment::Fact::Count(column) => Fact::Count(column),
-        meridian_fragment::Fact::Min(column) => Fact::Min(column),
-        meridian_fragment::Fact::Max(column) => Fact::Max(column),
-    }
-}
-
 /// The answers as values of the plan, in the order of the leaf's facts.
 fn answers(facts: &Facts, open: &Open) -> DataFusionResult<Vec<ScalarValue>> {
     let meridian_fragment::Want::Facts(wanted) = &open.want else { return Ok(Vec::new()) };
-    let answer = |(fact, answered): (&meridian_fragment::Fact, &Answered)| match (fact.column(), answered) {
+    let answer = |(fact, answered): (&Fact, &Answered)| match (fact.column(), answered) {
         (_, Answered::Count(count)) => Ok(ScalarValue::Int64(Some(i64::try_from(*count).unwrap_or(i64::MAX)))),
         (Some(column), Answered::Value(value)) => {
             plan_value(value.as_ref(), open.table_schema.field(column).data_type())

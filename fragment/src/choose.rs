@@ -20,28 +20,7 @@ use crate::first_rows::FirstRowsExec;
 use crate::metadata::{MetadataAggregateExec, fact_of};
 use crate::sorted::over_sorted;
 use crate::trace::{Trace, columns_of, source_of, trace, with_leaf};
-use crate::want::{Series, Want};
-
-/// The sort order of a table's segments, as far as the gateway knows it. Columns are positions in the table's schema.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct SeriesOrder {
-    pub segment_by: Vec<usize>,
-    /// The same for rows that are not compressed yet.
-    pub flushed_by: Vec<usize>,
-    pub time: Option<usize>,
-}
-
-impl SeriesOrder {
-    /// Whether all segments are sorted by this column before they are sorted by time.
-    pub(crate) fn tells_series(&self, column: usize) -> bool {
-        self.segment_by.contains(&column) && self.flushed_by.contains(&column)
-    }
-
-    /// Columns by which some segments are sorted before they are sorted by time.
-    pub(crate) fn all_series(&self) -> Vec<usize> {
-        [self.segment_by.as_slice(), self.flushed_by.as_slice()].concat()
-    }
-}
+use crate::want::{Ends, Series, SeriesOrder, Want};
 
 /// The operator over a better leaf, if there is one. `plan` is the top of a fragment.
 pub fn choose_leaf(plan: &Arc<dyn ExecutionPlan>, order: &SeriesOrder) -> Result<Option<Arc<dyn ExecutionPlan>>> {
@@ -167,7 +146,7 @@ fn series_for(
     let is_sorted = key.iter().all(|column| order.segment_by.contains(column));
     // Without a key there are no series to skip to. Then only a first or last row is worth a search.
     let is_worth_it = !key.is_empty() || first || last;
-    (is_sorted && is_worth_it).then_some((Series { key, time, first, last }, bounds))
+    (is_sorted && is_worth_it).then_some((Series { key, time, ends: Ends { first, last } }, bounds))
 }
 
 /// The row that a function needs. For [`Needs::AnyRow`], also the columns that must be constant within a series.

@@ -36,7 +36,7 @@ use crate::functions;
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
 use crate::schemas::{decode_schema, encode_schema};
-use crate::want::{Buckets, Fact, Grid, Measure, Series, SortColumn, Top, Want};
+use crate::want::{Buckets, Ends, Fact, Grid, Measure, Series, SortColumn, Top, Want};
 
 /// Length up to which a plan cannot be nested deeper than a decoder follows. That is 100 levels, and each has at least
 /// two length-prefixed messages of 2 bytes, a column and an operator's name.
@@ -275,15 +275,14 @@ impl TryFrom<&SortColumn> for LeafSort {
     type Error = DataFusionError;
 
     fn try_from(by: &SortColumn) -> Result<Self> {
-        let SortOptions { descending, nulls_first } = by.options;
+        let SortColumn { descending, nulls_first, .. } = *by;
         Ok(Self { column: narrow(by.column)?, descending, nulls_first })
     }
 }
 
 impl From<LeafSort> for SortColumn {
     fn from(by: LeafSort) -> Self {
-        let options = SortOptions { descending: by.descending, nulls_first: by.nulls_first };
-        Self { column: by.column as usize, options }
+        Self { column: by.column as usize, descending: by.descending, nulls_first: by.nulls_first }
     }
 }
 
@@ -292,7 +291,7 @@ impl TryFrom<&Series> for LeafSeries {
 
     fn try_from(series: &Series) -> Result<Self> {
         let key = series.key.iter().map(|column| narrow(*column)).collect::<Result<_>>()?;
-        Ok(Self { key, time: narrow(series.time)?, first: series.first, last: series.last })
+        Ok(Self { key, time: narrow(series.time)?, first: series.ends.first, last: series.ends.last })
     }
 }
 
@@ -407,8 +406,7 @@ impl Leaf {
             (Some(series), [], None, []) => Ok(Want::Series(Series {
                 key: series.key.iter().map(|column| *column as usize).collect(),
                 time: series.time as usize,
-                first: series.first,
-                last: series.last,
+                ends: Ends { first: series.first, last: series.last },
             })),
             _ => plan_err!("a leaf wants two things at the same time"),
         }

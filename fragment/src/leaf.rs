@@ -24,7 +24,7 @@ use datafusion::scalar::ScalarValue;
 use meridian_proto::{SchemaVersion, TableId};
 
 use crate::bound::{Bound, bounds_of, intersect};
-use crate::want::{Series, SortColumn, Want};
+use crate::want::{Ends, Series, SortColumn, Want};
 
 /// Reads chunks of one table. This is only a description: the rows come from the [`ChunkSource`] in the
 /// [`TaskContext`].
@@ -200,7 +200,7 @@ impl ChunkScanExec {
                 return plan_err!("a leaf is sorted by column {}, which it does not read", by.column);
             };
             let expr = Arc::new(Column::new(schema.field(place).name(), place)) as Arc<dyn PhysicalExpr>;
-            Ok(PhysicalSortExpr { expr, options: by.options })
+            Ok(PhysicalSortExpr { expr, options: by.options() })
         };
         let ordering = order.iter().map(sort).collect::<Result<Vec<_>>>()?;
         let ordered = EquivalenceProperties::new_with_orderings(Arc::clone(&schema), [ordering]);
@@ -233,7 +233,7 @@ impl ChunkScanExec {
     }
 
     fn order_text(&self, order: &[SortColumn]) -> String {
-        let by = |by: &SortColumn| format!("{} {}", self.table_schema.field(by.column).name(), by.options);
+        let by = |by: &SortColumn| format!("{} {}", self.table_schema.field(by.column).name(), by.options());
         order.iter().map(by).collect::<Vec<_>>().join(", ")
     }
 
@@ -291,10 +291,10 @@ impl ExecutionPlan for ChunkScanExec {
             Want::Rows | Want::Facts(_) => "ChunkScan",
             Want::Sorted(_) => "MergeScan",
             Want::Buckets(_) => "BucketScan",
-            Want::Series(Series { first: false, last: false, .. }) => "SkipScan",
-            Want::Series(Series { first: false, last: true, .. }) => "LastPointScan",
-            Want::Series(Series { first: true, last: false, .. }) => "FirstPointScan",
-            Want::Series(Series { first: true, last: true, .. }) => "SeriesEndsScan",
+            Want::Series(Series { ends: Ends { first: false, last: false }, .. }) => "SkipScan",
+            Want::Series(Series { ends: Ends { first: false, last: true }, .. }) => "LastPointScan",
+            Want::Series(Series { ends: Ends { first: true, last: false }, .. }) => "FirstPointScan",
+            Want::Series(Series { ends: Ends { first: true, last: true }, .. }) => "SeriesEndsScan",
         }
     }
 

@@ -29,7 +29,7 @@ mod want;
 pub use allowed::{check_allowed, is_pushable};
 pub use bound::{Bound, bounds_of, neighbour};
 pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_predicates};
-pub use choose::{SeriesOrder, choose_leaf};
+pub use choose::choose_leaf;
 pub use codec::{decode, encode};
 pub use first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 pub use functions::{is_known_aggregate, is_known_scalar};
@@ -39,7 +39,7 @@ pub use metadata::MetadataAggregateExec;
 pub use shared::SharedFragment;
 pub use sorted::{sorted_groups, sorted_rows};
 pub use top_rows::{TopRows, top_rows};
-pub use want::{Buckets, Fact, Grid, Measure, Series, SortColumn, Top, Want};
+pub use want::{Buckets, Fact, Grid, Measure, Series, SeriesOrder, SortColumn, Top, Want};
 
 /// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes
 /// with that version, too.

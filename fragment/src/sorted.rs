@@ -11,9 +11,8 @@ use datafusion::physical_plan::aggregates::AggregateExec;
 use meridian_proto::SqlType;
 
 use crate::bound::exact_bound_of;
-use crate::choose::SeriesOrder;
 use crate::trace::{Trace, source_of, trace, with_sorted_leaf};
-use crate::want::{SortColumn, Want, is_exact};
+use crate::want::{SeriesOrder, SortColumn, Want, is_exact};
 
 /// Nulls last, as SQL sorts by default. An ORDER BY above then needs no further sort.
 const ASCENDING: arrow::compute::SortOptions = arrow::compute::SortOptions { descending: false, nulls_first: false };
@@ -88,7 +87,7 @@ fn leaf_order(trace: &Trace<'_>, sorts: &[PhysicalSortExpr], order: &SeriesOrder
         if !is_promised {
             return None;
         }
-        columns.push(SortColumn { column, options: sort.options });
+        columns.push(SortColumn { column, descending: sort.options.descending, nulls_first: sort.options.nulls_first });
     }
     // To sort by time alone, a leaf merges the rows of the selected series. With all series at once this would take
     // too much memory.

@@ -1,8 +1,8 @@
 //! The rows that a plan needs from its leaf, if these are fewer than all.
 
-use arrow::compute::SortOptions;
 use arrow::datatypes::{DataType, SchemaRef, TimeUnit};
 use datafusion::common::{Result, plan_err};
+pub use meridian_proto::leaf::{Buckets, Ends, Fact, Grid, Measure, Series, SortColumn, Top};
 
 /// The wanted rows. Columns are positions in the table's schema.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -22,97 +22,24 @@ pub enum Want {
     Buckets(Buckets),
 }
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SortColumn {
-    pub column: usize,
-    pub options: SortOptions,
+/// The sort order of a table's segments, as far as the gateway knows it. Columns are positions in the table's schema.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SeriesOrder {
+    pub segment_by: Vec<usize>,
+    /// The same for rows that are not compressed yet.
+    pub flushed_by: Vec<usize>,
+    pub time: Option<usize>,
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Series {
-    /// Columns that identify a series.
-    pub key: Vec<usize>,
-    /// The time column, which is never NULL.
-    pub time: usize,
-    /// Whether all rows with the least time of each series are wanted.
-    pub first: bool,
-    /// Whether all rows with the greatest time of each series are wanted. With neither flag, any row of each series
-    /// will do.
-    pub last: bool,
-}
-
-/// A question about all rows within the bounds.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fact {
-    Rows,
-    /// Rows in which the column is not NULL.
-    Count(usize),
-    Min(usize),
-    Max(usize),
-}
-
-/// Groups of rows with the same key and the same bucket of time.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Buckets {
-    pub key: Vec<usize>,
-    /// The time column, which is never NULL.
-    pub time: usize,
-    /// The buckets; `None` if all of time is one bucket.
-    pub grid: Option<Grid>,
-    pub measures: Vec<Measure>,
-    /// Set if only the groups at one end of time are wanted.
-    pub top: Option<Top>,
-}
-
-/// Buckets of equal width, in the time column's unit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grid {
-    pub width: i64,
-    pub origin: i64,
-}
-
-/// A question about all rows of a group.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Measure {
-    Rows,
-    /// Rows in which the column is not NULL.
-    Count(usize),
-    /// Sum of the column's values.
-    Sum(usize),
-    Min(usize),
-    Max(usize),
-    /// The value in the row with the least time.
-    First(usize),
-    FirstTime,
-    Last(usize),
-    LastTime,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Top {
-    /// Number of buckets, not of groups.
-    pub count: usize,
-    pub newest: bool,
-}
-
-impl Measure {
-    #[must_use]
-    pub fn column(self) -> Option<usize> {
-        match self {
-            Self::Rows | Self::FirstTime | Self::LastTime => None,
-            Self::Count(column) | Self::Sum(column) | Self::Min(column) => Some(column),
-            Self::Max(column) | Self::First(column) | Self::Last(column) => Some(column),
-        }
+impl SeriesOrder {
+    /// Whether all segments are sorted by this column before they are sorted by time.
+    pub(crate) fn tells_series(&self, column: usize) -> bool {
+        self.segment_by.contains(&column) && self.flushed_by.contains(&column)
     }
-}
 
-impl Fact {
-    #[must_use]
-    pub fn column(self) -> Option<usize> {
-        match self {
-            Self::Rows => None,
-            Self::Count(column) | Self::Min(column) | Self::Max(column) => Some(column),
-        }
+    /// Columns by which some segments are sorted before they are sorted by time.
+    pub(crate) fn all_series(&self) -> Vec<usize> {
+        [self.segment_by.as_slice(), self.flushed_by.as_slice()].concat()
     }
 }
 

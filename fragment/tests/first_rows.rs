@@ -321,7 +321,7 @@ fn the_leaf_is_that_of_the_rows_that_come_first() {
         let plan = choose_leaf(&first_rows(Whole, keys, sorts), &order).unwrap()?;
         let Want::Series(series) = leaf_of(&plan).unwrap().want() else { panic!("{plan:?}") };
         assert_eq!(leaf_of(&decode(&encode(&plan).unwrap()).unwrap()).unwrap().want(), leaf_of(&plan).unwrap().want());
-        Some((series.first, series.last))
+        Some((series.ends.first, series.ends.last))
     };
     assert_eq!(chosen(&["host"], &[sort("n", true, false)]), Some((false, true)));
     assert_eq!(chosen(&["host"], &[sort("host", false, false), sort("n", false, false)]), Some((true, false)));

@@ -1,5 +1,6 @@
 //! The group: agreement on entries by openraft. Only this module knows openraft; all others use a [`Group`].
 
+mod addresses;
 mod machine;
 mod messages;
 mod network;
@@ -12,13 +13,14 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use addresses::AddressBook;
 use machine::{Machine, Published};
 pub use machine::{Progress, State};
 use meridian_client::cluster::Channels;
 use meridian_proto::start::Start;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
 use messages::EnvelopeMessage;
-use network::{AddressBook, Expelled, Network};
+use network::{Expelled, Network};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
 use prost::Message;

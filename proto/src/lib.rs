@@ -5,7 +5,7 @@
 //! `role`, `catalog` and `job` are objects built from them, and `command` changes these. `start` distinguishes the
 //! processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies their keys. `rows`
 //! and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer. `convert` translates
-//! to and from `wire`.
+//! to and from `wire`. `leaf` has the questions that plans put to shards.
 
 pub mod calendar;
 pub mod catalog;
@@ -17,6 +17,7 @@ pub mod frame;
 pub mod ids;
 pub mod job;
 pub mod key_hash;
+pub mod leaf;
 pub mod modifier;
 pub mod numeric;
 pub mod object;

@@ -1,5 +1,6 @@
 //! The request of a reader to a chunk, and the value types that pruning works with.
 
+pub use meridian_proto::leaf::{Buckets, Ends, Grid, Measure, Series, SortColumn, Top};
 use meridian_proto::{ChunkId, ColumnId, CommandId, Epoch, TransactionId, Ts};
 
 /// Most rows in one batch of a scan.
@@ -22,84 +23,6 @@ pub struct Scan {
     /// Commit timestamps that the reader learned from holders, for stages that are undecided here.
     pub resolved: Vec<(TransactionId, Ts)>,
     pub batch_rows: usize,
-}
-
-/// A search for the rows at the ends of series. The answer contains the least and the greatest time of each key, with
-/// all rows that have it. More rows may be returned, and rows of one key may come from several places.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Series {
-    /// Columns that identify a series, by positions in the table's schema. Segments that are not sorted by them are
-    /// read whole.
-    pub key: Vec<usize>,
-    /// Position of the time column.
-    pub time: usize,
-    pub ends: Ends,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub struct Ends {
-    pub first: bool,
-    pub last: bool,
-}
-
-impl Ends {
-    /// Any row of each series.
-    pub const ANY: Self = Self { first: false, last: false };
-}
-
-/// An aggregation. A group has one key and one bucket of time.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Buckets {
-    /// Grouping columns, by positions in the table's schema. A segment that is not sorted by all of them is read row by
-    /// row.
-    pub key: Vec<usize>,
-    /// Position of the time column.
-    pub time: usize,
-    /// `None`: all time is one bucket.
-    pub grid: Option<Grid>,
-    pub measures: Vec<Measure>,
-    /// Limit to the groups at one end of time.
-    pub top: Option<Top>,
-}
-
-/// Buckets of equal width, in the time column's unit.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Grid {
-    pub width: i64,
-    pub origin: i64,
-}
-
-/// A value to compute for each group. Columns are positions in the table's schema and have numbers or times; only
-/// `Count` takes any type.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub enum Measure {
-    Rows,
-    /// Rows that are not NULL in the column.
-    Count(usize),
-    /// Sum of the values; floats are added in no particular order.
-    Sum(usize),
-    Min(usize),
-    Max(usize),
-    /// The value of the row with the least time, NULL or not.
-    First(usize),
-    FirstTime,
-    Last(usize),
-    LastTime,
-}
-
-/// The `count` newest buckets, or the oldest ones, with all of their groups.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Top {
-    pub count: usize,
-    pub newest: bool,
-}
-
-/// One column of an order, by position in the table's schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct SortColumn {
-    pub column: usize,
-    pub descending: bool,
-    pub nulls_first: bool,
 }
 
 /// A range that a column's value must lie in, both ends included. NULL lies in no range.

@@ -2,6 +2,7 @@
 //! here a row group, by its zone maps. [`crate::leaf`] uses smaller pieces of row groups, which also have sums and
 //! ends.
 
+pub use meridian_proto::leaf::Fact;
 use meridian_proto::schema::Column;
 
 use crate::scan::Value;
@@ -34,16 +35,6 @@ pub enum Known {
     /// No such value exists: the piece has NULLs only.
     Null,
     Value(Value),
-}
-
-/// A question about all rows of a table that lie within a scan's bounds. Columns by position in the table's schema.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Fact {
-    Rows,
-    /// Rows that are not NULL in the column.
-    Count(usize),
-    Min(usize),
-    Max(usize),
 }
 
 /// The answer to a [`Fact`] for some of the rows.

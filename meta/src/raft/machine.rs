@@ -15,7 +15,7 @@ use openraft::{
 use tokio::sync::watch;
 use tracing::warn;
 
-use super::network::AddressBook;
+use super::addresses::AddressBook;
 use super::storage::{from_raft_membership, to_raft_membership};
 use super::{Applied, TypeConfig, to_entry_id, to_raft_id};
 use crate::catalog::{Answer, Catalog, History, Proposal};

@@ -1,9 +1,8 @@
 //! Sends messages to other members, through their `Meta.Raft`.
 
-use std::collections::{BTreeMap, VecDeque};
 use std::future::Future;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use meridian_client::cluster::Channels;
@@ -18,6 +17,7 @@ use openraft::{AnyError, BasicNode, Snapshot, Vote};
 use tokio::sync::watch;
 
 use super::TypeConfig;
+use super::addresses::AddressBook;
 use super::machine::Published;
 use super::messages::{self, EnvelopeMessage};
 
@@ -25,41 +25,6 @@ use super::messages::{self, EnvelopeMessage};
 const BACKOFF: Duration = Duration::from_millis(100);
 
 type CallError = RPCError<u64, BasicNode, RaftError<u64>>;
-
-/// Most addresses that are kept per member.
-const ADDRESSES_MAX: usize = 4;
-
-/// Addresses of the members, the most likely first. They come from the members themselves and from the catalog, whose
-/// old entries may be applied again. So an address that fails is moved to the end, not deleted.
-#[derive(Clone, Default)]
-pub(super) struct AddressBook(Arc<RwLock<BTreeMap<u64, VecDeque<String>>>>);
-
-impl AddressBook {
-    pub(super) fn get(&self, node: u64) -> Option<String> {
-        self.0.read().unwrap_or_else(PoisonError::into_inner).get(&node)?.front().cloned()
-    }
-
-    pub(super) fn set(&self, node: u64, address: &str) {
-        if self.get(node).as_deref() == Some(address) {
-            return;
-        }
-        let mut book = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        let known = book.entry(node).or_default();
-        known.retain(|other| other != address);
-        known.push_front(address.to_owned());
-        known.truncate(ADDRESSES_MAX);
-    }
-
-    /// Notes that a member did not answer at this address. The next attempt uses another one, if there is any.
-    pub(super) fn note_failure(&self, node: u64, address: &str) {
-        let mut book = self.0.write().unwrap_or_else(PoisonError::into_inner);
-        if let Some(known) = book.get_mut(&node)
-            && known.front().is_some_and(|first| first == address)
-        {
-            known.rotate_left(1);
-        }
-    }
-}
 
 /// The reason why this process must no longer act for its member, once there is one.
 #[derive(Clone)]

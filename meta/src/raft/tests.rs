@@ -3,8 +3,8 @@
 use openraft::StorageError;
 use openraft::testing::Suite;
 
+use super::addresses::AddressBook;
 use super::machine::Machine;
-use super::network::AddressBook;
 use super::storage::RaftStorage;
 use super::{TypeConfig, messages};
 use crate::log::LogStore;

@@ -77,7 +77,7 @@ impl ChunkSource for Rows {
 fn sorted(rows: &RecordBatch, order: &[SortColumn]) -> Result<RecordBatch> {
     let column = |by: &SortColumn| arrow::compute::SortColumn {
         values: rows.column(by.column).clone(),
-        options: Some(by.options),
+        options: Some(by.options()),
     };
     let order = lexsort_to_indices(&order.iter().map(column).collect::<Vec<_>>(), None)?;
     Ok(take_record_batch(rows, &order)?)

@@ -22,7 +22,7 @@ use super::within::within;
 use crate::disk::DiskFile;
 use crate::error::EngineError;
 use crate::pace::breathe_reading;
-use crate::scan::{Bound, Buckets, Grid, Measure, Top, Value};
+use crate::scan::{Bound, Buckets, Grid, Measure, Value};
 
 /// Whether a search may use this many bytes in total. A row group for whose groups there is no memory is returned as
 /// rows, and their reader accounts for its own memory.
@@ -174,24 +174,6 @@ fn value_type(measure: Measure, buckets: &Buckets, columns: &[DataType]) -> Opti
         Measure::Min(column) | Measure::Max(column) => of(column),
         Measure::First(column) | Measure::Last(column) => of(column),
         Measure::FirstTime | Measure::LastTime => of(buckets.time),
-    }
-}
-
-impl Measure {
-    #[must_use]
-    pub fn column(self) -> Option<usize> {
-        match self {
-            Self::Rows | Self::FirstTime | Self::LastTime => None,
-            Self::Count(column) | Self::Sum(column) | Self::Min(column) => Some(column),
-            Self::Max(column) | Self::First(column) | Self::Last(column) => Some(column),
-        }
-    }
-}
-
-impl Top {
-    /// Whether the group that begins at `start` is wanted, if `cut` is the last wanted bucket.
-    pub(super) fn holds(self, cut: i64, start: i64) -> bool {
-        if self.newest { start >= cut } else { start <= cut }
     }
 }
 

@@ -1,7 +1,7 @@
 //! ISO 8601 intervals: `P1Y2M3DT4H5M6.7S` with designators, `P0001-02-03T04:05:06` without.
 
 use super::Fault;
-use super::interval::Parts;
+use super::interval_parts::Parts;
 use super::words::Unit;
 
 pub(super) fn decode(text: &str) -> Result<Parts, Fault> {

@@ -7,6 +7,7 @@
 mod fast;
 mod fields;
 mod interval;
+mod interval_parts;
 mod iso_interval;
 mod read;
 mod styled;

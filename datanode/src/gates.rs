@@ -1,0 +1,134 @@
+//! The gate that every writer of a chunk passes. A seal closes it, and waits for the writers inside (R17).
+
+use std::collections::HashMap;
+use std::sync::{Arc, Mutex, PoisonError};
+
+use meridian_proto::{ChunkId, Epoch, Refusal};
+use tokio::sync::{OwnedRwLockReadGuard, RwLock};
+
+use crate::request::ChunkRef;
+
+/// The gates of all chunks on this node.
+#[derive(Default)]
+pub struct Gates(Mutex<HashMap<ChunkId, Arc<RwLock<Gate>>>>);
+
+/// The gate of a chunk. It can be closed in one epoch only.
+#[derive(Debug, Default)]
+pub struct Gate {
+    pub epoch: Epoch,
+    /// Number of running checks for rows. The gate is closed while there are any.
+    looking: u32,
+    /// Whether a caller was told that the chunk is sealed. It then stays sealed in this epoch.
+    is_sealed: bool,
+}
+
+/// A writer's pass through the gate, held until its rows are durable or refused.
+pub type Pass = OwnedRwLockReadGuard<Gate>;
+
+impl Gate {
+    fn is_closed_in(&self, epoch: Epoch) -> bool {
+        self.epoch == epoch && (self.is_sealed || self.looking > 0)
+    }
+
+    /// Closes the gate for a check in this epoch. Returns false for an old epoch: closing the gate for it would lose a
+    /// seal of the current one.
+    pub fn close(&mut self, epoch: Epoch) -> bool {
+        if self.epoch < epoch {
+            *self = Self { epoch, looking: 0, is_sealed: false };
+        }
+        let is_present = self.epoch == epoch;
+        self.looking += u32::from(is_present);
+        is_present
+    }
+
+    /// Ends a check for rows, and seals the chunk if `seals`.
+    pub fn leave(&mut self, epoch: Epoch, seals: bool) {
+        // A gate of a newer epoch has its own checks.
+        if self.epoch == epoch {
+            self.looking -= 1;
+            self.is_sealed |= seals;
+        }
+    }
+}
+
+impl Gates {
+    /// Lets a writer in, unless the gate is closed in the writer's epoch.
+    pub async fn enter(&self, chunk: ChunkRef) -> Result<Pass, Refusal> {
+        let pass = self.gate(chunk.chunk).read_owned().await;
+        if pass.is_closed_in(chunk.epoch) {
+            // Either the chunk is removed or its epoch is raised. In both cases the writer must look up its route
+            // again.
+            return Err(Refusal::Unavailable(format!("chunk {} is sealed, its table is being changed", chunk.chunk)));
+        }
+        Ok(pass)
+    }
+
+    /// Forgets a chunk whose files were deleted.
+    pub fn forget(&self, chunk: ChunkId) {
+        self.gates().remove(&chunk);
+    }
+
+    pub fn gate(&self, chunk: ChunkId) -> Arc<RwLock<Gate>> {
+        Arc::clone(self.gates().entry(chunk).or_default())
+    }
+
+    fn gates(&self) -> std::sync::MutexGuard<'_, HashMap<ChunkId, Arc<RwLock<Gate>>>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(epoch: u64) -> ChunkRef {
+        ChunkRef { chunk: ChunkId(7), epoch: Epoch(epoch) }
+    }
+
+    #[tokio::test]
+    async fn a_sealed_chunk_takes_no_writer_of_its_epoch_and_those_of_the_next() {
+        let gates = Gates::default();
+        let gate = gates.gate(ChunkId(7));
+        assert!(gates.enter(at(3)).await.is_ok());
+        gate.write().await.close(Epoch(3));
+        assert!(gates.enter(at(3)).await.is_err(), "somebody looks");
+        gate.write().await.leave(Epoch(3), true);
+        assert!(gates.enter(at(3)).await.is_err(), "sealed");
+        assert!(!gate.write().await.close(Epoch(2)), "an epoch that is over");
+        assert!(gates.enter(at(3)).await.is_err(), "still sealed");
+        assert!(gates.enter(at(4)).await.is_ok(), "the next epoch");
+        assert!(gates.enter(ChunkRef { chunk: ChunkId(8), epoch: Epoch(3) }).await.is_ok(), "another chunk");
+    }
+
+    #[tokio::test]
+    async fn a_gate_opens_only_when_the_last_one_has_looked() {
+        let gates = Gates::default();
+        let gate = gates.gate(ChunkId(7));
+        gate.write().await.close(Epoch(3));
+        gate.write().await.close(Epoch(3));
+        gate.write().await.leave(Epoch(3), false);
+        assert!(gates.enter(at(3)).await.is_err(), "another one still looks");
+        gate.write().await.leave(Epoch(3), false);
+        assert!(gates.enter(at(3)).await.is_ok());
+        // A check for a seal begins in epoch 3 and ends after epoch 4 has begun.
+        gate.write().await.close(Epoch(3));
+        gate.write().await.close(Epoch(4));
+        gate.write().await.leave(Epoch(3), true);
+        assert!(gates.enter(at(4)).await.is_err());
+        gate.write().await.leave(Epoch(4), false);
+        assert!(gates.enter(at(4)).await.is_ok());
+    }
+
+    #[tokio::test]
+    async fn whoever_closes_waits_for_the_writers_inside() {
+        let gates = Gates::default();
+        let pass = gates.enter(at(3)).await.unwrap();
+        let gate = gates.gate(ChunkId(7));
+        let closing = tokio::spawn(async move { gate.write().await.close(Epoch(3)) });
+        tokio::task::yield_now().await;
+        assert!(!closing.is_finished());
+        drop(pass);
+        closing.await.unwrap();
+        assert!(gates.enter(at(3)).await.is_err());
+    }
+}

@@ -1,0 +1,127 @@
+//! The questions that a plan's leaf can put to a shard, beyond plain rows. Plans and the engine share these types.
+
+use arrow::compute::SortOptions;
+
+/// A search for the rows at the ends of series. The answer contains the least and the greatest time of each key, with
+/// all rows that have it. More rows may be returned, and rows of one key may come from several places.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Series {
+    /// Columns that identify a series, by positions in the table's schema. Segments that are not sorted by them are
+    /// read whole.
+    pub key: Vec<usize>,
+    /// Position of the time column.
+    pub time: usize,
+    pub ends: Ends,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub struct Ends {
+    pub first: bool,
+    pub last: bool,
+}
+
+impl Ends {
+    /// Any row of each series.
+    pub const ANY: Self = Self { first: false, last: false };
+}
+
+/// An aggregation. A group has one key and one bucket of time.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Buckets {
+    /// Grouping columns, by positions in the table's schema. A segment that is not sorted by all of them is read row by
+    /// row.
+    pub key: Vec<usize>,
+    /// Position of the time column.
+    pub time: usize,
+    /// `None`: all time is one bucket.
+    pub grid: Option<Grid>,
+    pub measures: Vec<Measure>,
+    /// Limit to the groups at one end of time.
+    pub top: Option<Top>,
+}
+
+/// Buckets of equal width, in the time column's unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grid {
+    pub width: i64,
+    pub origin: i64,
+}
+
+/// A value to compute for each group. Columns are positions in the table's schema and have numbers or times; only
+/// `Count` takes any type.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Measure {
+    Rows,
+    /// Rows that are not NULL in the column.
+    Count(usize),
+    /// Sum of the values; floats are added in no particular order.
+    Sum(usize),
+    Min(usize),
+    Max(usize),
+    /// The value of the row with the least time, NULL or not.
+    First(usize),
+    FirstTime,
+    Last(usize),
+    LastTime,
+}
+
+/// The `count` newest buckets, or the oldest ones, with all of their groups.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Top {
+    pub count: usize,
+    pub newest: bool,
+}
+
+/// One column of an order, by position in the table's schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct SortColumn {
+    pub column: usize,
+    pub descending: bool,
+    pub nulls_first: bool,
+}
+
+/// A question about all rows of a table that lie within a scan's bounds. Columns by position in the table's schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Fact {
+    Rows,
+    /// Rows that are not NULL in the column.
+    Count(usize),
+    Min(usize),
+    Max(usize),
+}
+
+impl Measure {
+    #[must_use]
+    pub fn column(self) -> Option<usize> {
+        match self {
+            Self::Rows | Self::FirstTime | Self::LastTime => None,
+            Self::Count(column) | Self::Sum(column) | Self::Min(column) => Some(column),
+            Self::Max(column) | Self::First(column) | Self::Last(column) => Some(column),
+        }
+    }
+}
+
+impl Top {
+    /// Whether the group that begins at `start` is wanted, if `cut` is the last wanted bucket.
+    #[must_use]
+    pub fn holds(self, cut: i64, start: i64) -> bool {
+        if self.newest { start >= cut } else { start <= cut }
+    }
+}
+
+impl Fact {
+    #[must_use]
+    pub fn column(self) -> Option<usize> {
+        match self {
+            Self::Rows => None,
+            Self::Count(column) | Self::Min(column) | Self::Max(column) => Some(column),
+        }
+    }
+}
+
+impl SortColumn {
+    #[must_use]
+    pub fn options(self) -> SortOptions {
+        SortOptions { descending: self.descending, nulls_first: self.nulls_first }
+    }
+}
