@@ -171,7 +171,7 @@ pub(super) fn no_function(name: &str, types: &[DataType]) -> DataFusionError {
 }
 
 /// Refuses an operator between operands of these types. A prefix operator has no left one.
-pub(super) fn no_operator(left: Option<&DataType>, operator: &str, right: &DataType) -> DataFusionError {
+pub(super) fn no_arithmetic(left: Option<&DataType>, operator: &str, right: &DataType) -> DataFusionError {
     let left = left.map(|left| type_name(left) + " ").unwrap_or_default();
     let message = format!("operator does not exist: {left}{operator} {}", type_name(right));
     external(SqlError::new("42883", message).with_hint(NO_OPERATOR_HINT))

@@ -20,7 +20,7 @@ use meridian_proto::SqlType;
 use super::arrays;
 use super::catalog_types::CatalogType;
 use super::environment::Environment;
-use super::errors::{external, no_operator};
+use super::errors::{external, no_arithmetic};
 use super::functions::called;
 use super::functions::convert::constant;
 use super::functions::untyped::as_double;
@@ -86,7 +86,7 @@ impl ExprPlanner for Operators {
             }
         }
         if is_missing(&expr.op, &left, &right) {
-            return Err(no_operator(Some(&left), &expr.op.to_string(), &right));
+            return Err(no_arithmetic(Some(&left), &expr.op.to_string(), &right));
         }
         if let Some(function) = of_arrays(&expr.op, &left, &right) {
             // `a <@ b` is `b @> a`.
@@ -302,13 +302,13 @@ fn signed(sign: &str, expr: Expr, schema: &DFSchema) -> Result<Expr> {
     let data_type = expr.get_type(schema).unwrap_or(DataType::Null);
     let is_number = data_type.is_numeric() || data_type.is_null() || numerics::is_unlimited(&data_type);
     if sign == AFFIRM {
-        return if is_number { Ok(expr) } else { Err(no_operator(None, "+", &data_type)) };
+        return if is_number { Ok(expr) } else { Err(no_arithmetic(None, "+", &data_type)) };
     }
     if numerics::is_unlimited(&data_type) {
         return Ok(numeric_function("numeric_negate").call(vec![expr]));
     }
     if !is_number && !is_interval(&data_type) {
-        return Err(no_operator(None, "-", &data_type));
+        return Err(no_arithmetic(None, "-", &data_type));
     }
     Ok(Expr::Negative(Box::new(expr)))
 }
