@@ -5,6 +5,7 @@
 //!
 //! Modules in order; each uses those above it.
 
+mod at_once;
 pub mod error;
 pub mod outcome;
 mod panics;

@@ -6,12 +6,11 @@ mod filler;
 mod steps;
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use arrow::array::RecordBatch;
 use arrow::compute::SortOptions;
 use arrow::datatypes::SchemaRef;
-use async_trait::async_trait;
 use datafusion::catalog::Session;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, internal_err};
@@ -31,33 +30,47 @@ use datafusion::physical_plan::{
     ReplaceChildrenOptions,
 };
 use datafusion::physical_planner::{DefaultPhysicalPlanner, ExtensionPlanner, PhysicalPlanner};
+use futures::future::{BoxFuture, ready};
 use futures::{StreamExt, TryStreamExt, stream};
 
 use self::filler::{Filler, one_row};
+use crate::at_once::Planned;
 use crate::sql::gap_filling::{Filling, GapFill};
 
 /// DataFusion's planner, with the operator that fills gaps.
 #[derive(Debug)]
 pub(crate) struct Planner;
 
-#[async_trait]
 impl QueryPlanner for Planner {
-    async fn create_physical_plan(&self, plan: &LogicalPlan, session: &dyn Session) -> Result<Arc<dyn ExecutionPlan>> {
-        let planner = DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(Self)]);
-        planner.create_physical_plan(plan, session).await
+    fn create_physical_plan<'a: 'f, 'b: 'f, 'c: 'f, 'f>(
+        &'a self,
+        plan: &'b LogicalPlan,
+        session: &'c dyn Session,
+    ) -> Planned<'f> {
+        static PLANNER: LazyLock<DefaultPhysicalPlanner> =
+            LazyLock::new(|| DefaultPhysicalPlanner::with_extension_planners(vec![Arc::new(Planner)]));
+        PLANNER.create_physical_plan(plan, session)
     }
 }
 
-#[async_trait]
 impl ExtensionPlanner for Planner {
-    async fn plan_extension(
-        &self,
-        _planner: &dyn PhysicalPlanner,
+    fn plan_extension<'a: 'f, 'b: 'f, 'c: 'f, 'd: 'f, 'e: 'f, 'g: 'f, 'h: 'f, 'i: 'f, 'f>(
+        &'a self,
+        _planner: &'b dyn PhysicalPlanner,
+        node: &'c dyn UserDefinedLogicalNode,
+        _logical: &'d [&'e LogicalPlan],
+        inputs: &'g [Arc<dyn ExecutionPlan>],
+        _session: &'h dyn Session,
+        _context: &'i PhysicalPlanningContext,
+    ) -> BoxFuture<'f, Result<Option<Arc<dyn ExecutionPlan>>>> {
+        Box::pin(ready(Self::plan_gaps(node, inputs)))
+    }
+}
+
+impl Planner {
+    fn plan_gaps(
         node: &dyn UserDefinedLogicalNode,
-        _logical: &[&LogicalPlan],
         inputs: &[Arc<dyn ExecutionPlan>],
-        _session: &dyn Session,
-        _context: &PhysicalPlanningContext,
     ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
         let Some(node) = node.as_any().downcast_ref::<GapFill>() else { return Ok(None) };
         let schema = Arc::clone(node.output().inner());

@@ -5,7 +5,6 @@ use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::datatypes::SchemaRef;
-use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, ScalarValue, internal_err};
@@ -24,6 +23,7 @@ use meridian_proto::object::View;
 use super::catalog::{Found, StatementCatalog};
 use super::filled::filled;
 use super::table::{TableReader, leaf_of, predicates};
+use crate::at_once::scan_at_once;
 use crate::error::SqlError;
 use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
@@ -123,7 +123,6 @@ struct OpenTable {
     schema: SchemaRef,
 }
 
-#[async_trait]
 impl TableProvider for OpenTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -137,7 +136,11 @@ impl TableProvider for OpenTable {
         Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
     }
 
-    async fn scan(
+    scan_at_once!(plan_scan);
+}
+
+impl OpenTable {
+    fn plan_scan(
         &self,
         state: &dyn Session,
         projection: Option<&[usize]>,

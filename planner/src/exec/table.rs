@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
-use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::utils::split_conjunction;
@@ -19,6 +18,7 @@ use meridian_proto::catalog::Table;
 use super::prune::{Targets, bounds, prune};
 use super::remote_scan::RemoteScanExec;
 use super::source::FragmentSource;
+use crate::at_once::scan_at_once;
 use crate::sql::errors::external;
 
 /// Reads tables for one statement: the catalog view for planning, and the source of the rows.
@@ -98,7 +98,6 @@ pub(super) fn predicates(
     conjuncts.map(|filter| state.create_physical_expr(filter.clone(), &schema)).collect()
 }
 
-#[async_trait]
 impl TableProvider for MeridianTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -114,7 +113,11 @@ impl TableProvider for MeridianTable {
         Ok(vec![TableProviderFilterPushDown::Inexact; filters.len()])
     }
 
-    async fn scan(
+    scan_at_once!(plan_scan);
+}
+
+impl MeridianTable {
+    fn plan_scan(
         &self,
         state: &dyn Session,
         projection: Option<&[usize]>,

@@ -5,19 +5,18 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, new_empty_array};
 use arrow::datatypes::SchemaRef;
-use async_trait::async_trait;
-use datafusion::catalog::streaming::StreamingTable;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::logical_expr::{Expr, TableType};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
-use datafusion::physical_plan::streaming::PartitionStream;
+use datafusion::physical_plan::streaming::{PartitionStream, StreamingTableExec};
 use futures::StreamExt;
 use futures::future::BoxFuture;
 use futures::stream::{self, BoxStream};
 
+use crate::at_once::scan_at_once;
 use crate::error::SqlError;
 use crate::sql::errors::external;
 
@@ -65,7 +64,6 @@ impl fmt::Debug for VirtualTable {
     }
 }
 
-#[async_trait]
 impl TableProvider for VirtualTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -75,17 +73,21 @@ impl TableProvider for VirtualTable {
         TableType::View
     }
 
-    async fn scan(
+    scan_at_once!(plan_scan);
+}
+
+impl VirtualTable {
+    fn plan_scan(
         &self,
-        state: &dyn Session,
+        _state: &dyn Session,
         projection: Option<&[usize]>,
-        filters: &[Expr],
+        _filters: &[Expr],
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let columns = projection.map_or_else(|| (0..self.schema.fields().len()).collect(), <[usize]>::to_vec);
         let reader = Reader { schema: Arc::clone(&self.schema), columns, read: Arc::clone(&self.read) };
-        let table = StreamingTable::try_new(Arc::clone(&self.schema), vec![Arc::new(reader)])?;
-        table.scan(state, projection, filters, limit).await
+        let schema = Arc::clone(&self.schema);
+        Ok(Arc::new(StreamingTableExec::try_new(schema, vec![Arc::new(reader)], projection, [], false, limit)?))
     }
 }
 

@@ -15,7 +15,6 @@ use arrow::array::{
     ArrayRef, Decimal128Array, Int32Array, Int64Array, RecordBatch, RecordBatchOptions, TimestampMicrosecondArray,
 };
 use arrow::datatypes::{DataType, IntervalMonthDayNano, Schema, SchemaRef, TimestampMicrosecondType};
-use async_trait::async_trait;
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
@@ -34,6 +33,7 @@ use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
 
 use super::convert::constant;
+use crate::at_once::scan_at_once;
 use crate::error::SqlError;
 use crate::sql::comparisons::{base_name, known_type};
 use crate::sql::errors::external;
@@ -216,7 +216,6 @@ struct SeriesTable {
     series: Series,
 }
 
-#[async_trait]
 impl TableProvider for SeriesTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
@@ -226,7 +225,11 @@ impl TableProvider for SeriesTable {
         TableType::Temporary
     }
 
-    async fn scan(
+    scan_at_once!(plan_scan);
+}
+
+impl SeriesTable {
+    fn plan_scan(
         &self,
         _state: &dyn Session,
         projection: Option<&[usize]>,
