@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::LocalMember;
+use meridian_client::cluster::subject::Subject;
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::{Command, JoinNode, Reply};
 use meridian_proto::start::{HeardStart, Start};
@@ -106,7 +107,11 @@ impl Meta for MetaService {
 
     async fn propose(&self, request: Request<wire::ProposeRequest>) -> Answered<wire::ProposeResponse> {
         let Some(running) = self.running() else { return Ok(Response::new(propose_elsewhere(String::new()))) };
+        let caller = caller_of(&request);
         let proposal = decode_proposal(request.into_inner())?;
+        if let Some(caller) = caller {
+            running.check_proposer(&caller, &proposal.command)?;
+        }
         Ok(Response::new(running.propose(&proposal).await?))
     }
 
@@ -151,6 +156,9 @@ impl Meta for MetaService {
     }
 
     async fn join(&self, request: Request<wire::JoinRequest>) -> Answered<wire::JoinResponse> {
+        if let (Some(caller), Some(node)) = (caller_of(&request), &request.get_ref().node) {
+            caller.check_role(JoinNode::try_from(node.clone()).map_err(Refusal::from)?.role)?;
+        }
         let request = request.into_inner();
         if request.wire_version != WIRE_VERSION {
             let message = format!("wire version {WIRE_VERSION} is spoken here, not {}", request.wire_version);
@@ -175,6 +183,11 @@ impl Meta for MetaService {
         };
         Ok(Response::new(status))
     }
+}
+
+/// The holder of the caller's certificate; `None` within the process, and in a cluster without certificates.
+fn caller_of<T>(request: &Request<T>) -> Option<Arc<Subject>> {
+    request.extensions().get().cloned()
 }
 
 fn propose_elsewhere(leader: String) -> wire::ProposeResponse {
@@ -215,6 +228,16 @@ impl Running {
             Ok(Err(Failure::Unavailable(reason))) => Err(Refusal::OutcomeUnknown(reason)),
             Err(_) => Err(Refusal::OutcomeUnknown("no quorum took the proposal in time".to_owned())),
         }
+    }
+
+    fn check_proposer(&self, caller: &Subject, command: &Command) -> Result<(), Refusal> {
+        // A start sets the node's address, so a data node could otherwise take the place of an access node.
+        if let Command::StartNode { start, .. } = command
+            && self.group.read(|state| state.catalog.access_nodes().any(|node| node.id == start.node))
+        {
+            caller.check_role(NodeRole::Access)?;
+        }
+        caller.check_proposal(command)
     }
 
     /// Waits for a live data node. Right after a start the data nodes are in the catalog, but have not sent heartbeats

@@ -1,9 +1,12 @@
-//! Activity of the clients on this access node, for `pg_stat_activity`.
+//! Activity of the clients on this access node, for `pg_stat_activity`, and signals to them.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
+use meridian_proto::wire;
+
+use crate::peers::Peers;
 use crate::settings::Settings;
 
 /// Maximum number of bytes of a statement's text that are stored, as in PostgreSQL.
@@ -11,7 +14,19 @@ const QUERY_BYTES_MAX: usize = 1024;
 
 /// All connected clients, by the process numbers of their sessions.
 #[derive(Debug, Default)]
-pub(crate) struct Activity(Mutex<BTreeMap<i32, Arc<Client>>>);
+pub(crate) struct Activity {
+    clients: Mutex<BTreeMap<i32, Arc<Client>>>,
+    /// `None` for statements that are planned without a cluster.
+    pub peers: Option<Peers>,
+}
+
+/// The connection of a session, as its door offers it to other sessions.
+pub(crate) trait Link: std::fmt::Debug + Send + Sync {
+    /// Cancels the statement or ends the connection. Returns false for a wrong secret.
+    fn signal(&self, request: &wire::SignalSessionRequest) -> bool;
+
+    fn encryption(&self) -> Option<wire::SessionEncryption>;
+}
 
 #[derive(Debug)]
 pub(crate) struct Client {
@@ -21,6 +36,7 @@ pub(crate) struct Client {
     /// Settings of the session, which contain `application_name`.
     pub settings: Arc<Mutex<Settings>>,
     doing: Mutex<Doing>,
+    link: OnceLock<Box<dyn Link>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -39,8 +55,18 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Activity {
+    pub(crate) fn new(peers: Peers) -> Self {
+        Self { clients: Mutex::default(), peers: Some(peers) }
+    }
+
+    /// Signals a session of this node. Returns whether the session got the signal.
+    pub(crate) fn signal(&self, request: &wire::SignalSessionRequest) -> bool {
+        let client = lock(&self.clients).get(&request.pid).cloned();
+        client.is_some_and(|client| client.link.get().is_some_and(|link| link.signal(request)))
+    }
+
     pub(crate) fn clients(&self) -> Vec<(i32, Arc<Client>)> {
-        lock(&self.0).iter().map(|(pid, client)| (*pid, Arc::clone(client))).collect()
+        lock(&self.clients).iter().map(|(pid, client)| (*pid, Arc::clone(client))).collect()
     }
 
     pub(crate) fn enter(
@@ -57,13 +83,33 @@ impl Activity {
             connected_us: now_us,
             settings: Arc::clone(settings),
             doing: Mutex::default(),
+            link: OnceLock::new(),
         });
-        lock(&self.0).insert(pid, Arc::clone(&client));
+        lock(&self.clients).insert(pid, Arc::clone(&client));
         Present { activity: Arc::clone(self), pid, client }
     }
 }
 
 impl Client {
+    pub(crate) fn listed(&self, pid: i32) -> wire::SessionActivity {
+        let doing = self.doing();
+        let time = |us: i64| (us != 0).then_some(us);
+        wire::SessionActivity {
+            pid,
+            user: self.user.clone(),
+            application: lock(&self.settings).text("application_name").to_owned(),
+            client_address: self.address.map(|address| address.ip().to_canonical().to_string()),
+            client_port: self.address.map(|address| address.port().into()),
+            connected_us: self.connected_us,
+            transaction_us: doing.transaction_us.or((doing.state == "active").then_some(doing.query_us)),
+            query_us: time(doing.query_us),
+            changed_us: time(doing.changed_us),
+            state: (!doing.state.is_empty()).then(|| doing.state.to_owned()),
+            query: doing.query,
+            encryption: self.link.get().and_then(|link| link.encryption()),
+        }
+    }
+
     pub(crate) fn doing(&self) -> Doing {
         lock(&self.doing).clone()
     }
@@ -78,13 +124,21 @@ pub(crate) struct Present {
 }
 
 impl Present {
+    pub(crate) fn attach(&self, link: Box<dyn Link>) {
+        self.client.link.get_or_init(|| link);
+    }
+
+    /// The text of the running statement, without secrets.
+    pub(crate) fn query(&self) -> String {
+        self.client.doing().query
+    }
+
     /// Notes the start of a statement. `query` is `None` if its text was noted before.
     pub(crate) fn begin(&self, query: Option<&str>, now_us: i64) {
         let mut doing = lock(&self.client.doing);
         if let Some(query) = query {
-            let end = query.floor_char_boundary(QUERY_BYTES_MAX);
             doing.query.clear();
-            doing.query.push_str(&query[..end]);
+            doing.query.push_str(shown_part(query));
         }
         (doing.state, doing.query_us, doing.changed_us) = ("active", now_us, now_us);
     }
@@ -103,8 +157,17 @@ impl Present {
 
 impl Drop for Present {
     fn drop(&mut self) {
-        lock(&self.activity.0).remove(&self.pid);
+        lock(&self.activity.clients).remove(&self.pid);
     }
+}
+
+/// The part of a statement that other roles and the log may see. It ends before the first string after PASSWORD.
+pub(crate) fn shown_part(query: &str) -> &str {
+    const WORD: &[u8] = b"password";
+    let query = &query[..query.floor_char_boundary(QUERY_BYTES_MAX)];
+    let word = query.as_bytes().windows(WORD.len()).position(|window| window.eq_ignore_ascii_case(WORD));
+    let secret = word.and_then(|word| Some(word + query[word..].find(['\'', '"', '$'])?));
+    &query[..secret.unwrap_or(query.len())]
 }
 
 #[cfg(test)]

@@ -1,283 +1,229 @@
-//! Advisory locks: numbers that clients lock for purposes of their own. Each access node stores only the locks of its
-//! own clients. So they are refused in clusters with several access nodes.
+//! Advisory locks: numbers that clients lock for purposes of their own, over all access nodes.
+//!
+//! A node stores the locks of its own sessions, so locks end with the node. A session first claims a key on its node,
+//! then asks all other nodes. Of two sessions that do so at once, at least one sees the other's claim and steps back.
+//!
+//! A node that has long counted as dead is no longer asked. It may only be cut off, so before that time it ends its
+//! sessions that hold locks.
 
-use std::collections::{BTreeSet, HashMap};
-use std::fmt;
-use std::sync::atomic::{AtomicBool, Ordering};
+mod table;
+
+use std::collections::HashMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
+use meridian_client::cluster::CatalogView;
+use meridian_proto::catalog::NodeState;
+pub(crate) use meridian_proto::wire::AdvisoryKey as Key;
+use meridian_proto::wire::{AdvisoryLock, AdvisoryState, SignalSessionRequest};
+use meridian_proto::{NodeId, Refusal};
 use tokio::sync::Notify;
+use tokio::time::{Instant, sleep, timeout};
 
+pub(crate) use self::table::{Mode, Request};
+use self::table::{Table, closes_circle};
+use crate::activity::Activity;
 use crate::error::SqlError;
+use crate::peers::{Peers, access_nodes};
 
-/// The locked number. A pair of numbers is never the same lock as a single number.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Key {
-    One(i64),
-    Two(i32, i32),
-}
-
-/// The kind of a lock.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Mode {
-    pub is_shared: bool,
-    /// Whether the lock ends with the transaction.
-    pub of_transaction: bool,
-}
-
-/// A session, by its process number.
-type Holder = i32;
-
-#[derive(Debug)]
-struct Grant {
-    holder: Holder,
-    mode: Mode,
-    /// Number of times that the session has locked. It must unlock as often.
-    times: u32,
-}
+/// Time for which a node keeps its locks after the catalog last confirmed that it lives. It outlasts an election.
+const LEASE: Duration = Duration::from_secs(8);
+/// Pause between renewals of the lease, and the longest wait for one.
+const RENEWAL: Duration = Duration::from_secs(1);
+/// Time after which a dead node is no longer asked: its lease, and the two renewals in which it notices the end.
+const FORGOTTEN_AFTER: Duration = Duration::from_secs(10);
+/// Wait between searches for a deadlock, as PostgreSQL's `deadlock_timeout`.
+const DEADLOCK_TIMEOUT: Duration = Duration::from_secs(1);
+/// Bounds of the growing pause before other nodes are asked again.
+const PAUSE_MIN: Duration = Duration::from_millis(4);
+const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// Locks of one node: PostgreSQL's 64 for each of 1,000 connections.
+const LOCKS_MAX: usize = 64_000;
 
 #[derive(Debug, Default)]
-struct State {
-    granted: HashMap<Key, Vec<Grant>>,
-    waiting: HashMap<Holder, (Key, Mode)>,
-}
-
 pub(crate) struct AdvisoryLocks {
-    state: Mutex<State>,
-    /// Whether any client has ever locked. Most clients never do, so releasing their locks after each statement can be
-    /// skipped.
-    is_used: AtomicBool,
+    table: Mutex<Table>,
     released: Notify,
-    access_nodes: Box<dyn Fn() -> usize + Send + Sync>,
+    /// `None` for statements that are planned without a cluster.
+    peers: Option<Peers>,
+    /// The last time at which this node surely lived by the catalog.
+    confirmed: Mutex<Option<Instant>>,
+    dead_since: Mutex<HashMap<NodeId, Instant>>,
 }
 
-impl fmt::Debug for AdvisoryLocks {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("AdvisoryLocks").field("state", &self.state).finish_non_exhaustive()
-    }
+/// A request in the table. Dropping this withdraws the request unless it was granted.
+struct Entered<'a> {
+    locks: &'a AdvisoryLocks,
+    request: Request,
+    number: u64,
 }
 
 impl AdvisoryLocks {
-    /// `access_nodes` returns the number of access nodes in the cluster.
-    pub(crate) fn new(access_nodes: impl Fn() -> usize + Send + Sync + 'static) -> Self {
-        Self {
-            state: Mutex::default(),
-            is_used: AtomicBool::new(false),
-            released: Notify::new(),
-            access_nodes: Box::new(access_nodes),
-        }
+    pub(crate) fn new(peers: Peers) -> Self {
+        Self { peers: Some(peers), ..Self::default() }
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn begin(&self) -> Result<(), SqlError> {
-        if (self.access_nodes)() <= 1 {
-            self.is_used.store(true, Ordering::Release);
-            return Ok(());
-        }
-        Err(SqlError::unsupported("advisory locks are not supported in a cluster with several access nodes"))
-    }
-
-    /// Locks if no other session prevents it. Returns whether it did.
-    pub(crate) fn try_lock(&self, holder: Holder, key: Key, mode: Mode) -> Result<bool, SqlError> {
-        self.begin()?;
-        Ok(self.state().grant(holder, key, mode))
-    }
-
-    /// Waits until the lock is free, and takes it. Dropping the future stops the wait.
+    /// Takes a lock. Unless it `waits`, it returns false if another session holds the lock, or a silent node may.
     ///
     /// # Errors
-    /// 40P01 if this would be a deadlock, because a holder waits for this session.
-    pub(crate) async fn lock(&self, holder: Holder, key: Key, mode: Mode) -> Result<(), SqlError> {
-        self.begin()?;
-        let _waiting = Waiting { locks: self, holder };
+    /// 40P01 for a deadlock, 57P03 without a quorum.
+    pub(crate) async fn lock(&self, request: Request, waits: bool) -> Result<bool, SqlError> {
+        let entered = self.enter(request)?;
+        let (mut pause, mut searched) = (PAUSE_MIN, Instant::now());
         loop {
-            let mut released = std::pin::pin!(self.released.notified());
-            // Registered before the lock is tried, so that no release is missed.
-            released.as_mut().enable();
-            {
-                let mut state = self.state();
-                if state.grant(holder, key, mode) {
-                    return Ok(());
-                }
-                state.waiting.insert(holder, (key, mode));
-                if state.waits_for_itself(holder) {
-                    return Err(SqlError::new("40P01", "deadlock detected"));
-                }
+            // Created before the attempt, so that no release is missed.
+            let released = self.released.notified();
+            match entered.attempt().await? {
+                AdvisoryState::Waiting => return Ok(true),
+                AdvisoryState::Granted if !waits => return Ok(false),
+                AdvisoryState::Granted | AdvisoryState::Claimed => {}
             }
-            released.await;
+            if searched.elapsed() >= DEADLOCK_TIMEOUT {
+                self.check_deadlock(&request).await?;
+                searched = Instant::now();
+            }
+            // A random pause parts two sessions that stepped back for each other.
+            let _ = timeout(pause.mul_f64(rand::random()), released).await;
+            pause = (pause * 2).min(PAUSE_MAX);
         }
+    }
+
+    fn enter(&self, request: Request) -> Result<Entered<'_>, SqlError> {
+        let mut table = lock(&self.table);
+        if table.len() >= LOCKS_MAX {
+            return Err(SqlError::new("53200", format!("an access node holds at most {LOCKS_MAX} advisory locks")));
+        }
+        Ok(Entered { locks: self, request, number: table.add(request) })
+    }
+
+    async fn obstacle_elsewhere(&self, request: &Request) -> Result<AdvisoryState, Refusal> {
+        let Some(peers) = &self.peers else { return Ok(AdvisoryState::Waiting) };
+        // The view is confirmed after the claim: a node that joins later sees the claim, an earlier one is asked.
+        if !self.confirm(peers, LEASE).await? {
+            return Ok(AdvisoryState::Granted);
+        }
+        let view = peers.cluster.catalog.current();
+        let (mut others, forgotten) = (access_nodes(&view), self.forgotten(&view));
+        others.retain(|node| node.id != peers.node && !forgotten.contains(&node.id));
+        let locks = peers.locks(others, Some(request.key)).await;
+        Ok(locks.map_or(AdvisoryState::Granted, |locks| request.obstacle(&locks)))
+    }
+
+    async fn check_deadlock(&self, request: &Request) -> Result<(), SqlError> {
+        let Some(peers) = &self.peers else { return Ok(()) };
+        let locks = peers.locks(peers.live(), None).await.unwrap_or_default();
+        if closes_circle(request, &locks) { Err(SqlError::new("40P01", "deadlock detected")) } else { Ok(()) }
     }
 
     /// Unlocks once. Returns whether the session had the lock.
-    pub(crate) fn unlock(&self, holder: Holder, key: Key, is_shared: bool) -> bool {
-        let mode = Mode { is_shared, of_transaction: false };
-        let was_locked = self.state().unlock(holder, key, mode);
+    pub(crate) fn unlock(&self, pid: i32, key: Key, is_shared: bool) -> bool {
+        let held = (pid, Mode { is_shared, of_transaction: false }, AdvisoryState::Granted);
+        let was_locked =
+            lock(&self.table).remove(key, |entry| (entry.request.pid, entry.request.mode, entry.state) == held);
         self.released.notify_waiters();
         was_locked
     }
 
     /// Releases all locks of a session, or only those of its transaction.
-    pub(crate) fn end(&self, holder: Holder, only_of_transaction: bool) {
-        if !self.is_used.load(Ordering::Acquire) {
-            return;
-        }
-        let mut state = self.state();
-        for grants in state.granted.values_mut() {
-            grants.retain(|grant| grant.holder != holder || (only_of_transaction && !grant.mode.of_transaction));
-        }
-        state.granted.retain(|_, grants| !grants.is_empty());
-        drop(state);
-        self.released.notify_waiters();
+    pub(crate) fn end(&self, pid: i32, only_of_transaction: bool) {
+        self.release(|request| request.pid == pid && (request.mode.of_transaction || !only_of_transaction));
     }
 
     /// Releases a session's own locks, but not those of its transaction.
-    pub(crate) fn unlock_all(&self, holder: Holder) {
-        let mut state = self.state();
-        for grants in state.granted.values_mut() {
-            grants.retain(|grant| grant.holder != holder || grant.mode.of_transaction);
-        }
-        state.granted.retain(|_, grants| !grants.is_empty());
-        drop(state);
-        self.released.notify_waiters();
-    }
-}
-
-/// A waiting session. Dropping this removes it from the waiting ones.
-struct Waiting<'a> {
-    locks: &'a AdvisoryLocks,
-    holder: Holder,
-}
-
-impl Drop for Waiting<'_> {
-    fn drop(&mut self) {
-        self.locks.state().waiting.remove(&self.holder);
-    }
-}
-
-impl State {
-    /// Sessions whose locks conflict with this one.
-    fn in_the_way(&self, holder: Holder, key: Key, mode: Mode) -> impl Iterator<Item = Holder> {
-        let grants = self.granted.get(&key).into_iter().flatten();
-        grants
-            .filter(move |grant| grant.holder != holder && !(grant.mode.is_shared && mode.is_shared))
-            .map(|grant| grant.holder)
+    pub(crate) fn unlock_all(&self, pid: i32) {
+        self.release(|request| request.pid == pid && !request.mode.of_transaction);
     }
 
-    fn grant(&mut self, holder: Holder, key: Key, mode: Mode) -> bool {
-        if self.in_the_way(holder, key, mode).next().is_some() {
-            return false;
+    fn release(&self, is_chosen: impl Fn(&Request) -> bool) {
+        if lock(&self.table).remove_all(is_chosen) {
+            self.released.notify_waiters();
         }
-        let grants = self.granted.entry(key).or_default();
-        match grants.iter_mut().find(|grant| grant.holder == holder && grant.mode == mode) {
-            Some(grant) => grant.times += 1,
-            None => grants.push(Grant { holder, mode, times: 1 }),
-        }
-        true
     }
 
-    fn unlock(&mut self, holder: Holder, key: Key, mode: Mode) -> bool {
-        let Some(grants) = self.granted.get_mut(&key) else { return false };
-        let Some(place) = grants.iter().position(|grant| grant.holder == holder && grant.mode == mode) else {
-            return false;
-        };
-        grants[place].times -= 1;
-        if grants[place].times == 0 {
-            grants.remove(place);
-        }
-        if grants.is_empty() {
-            self.granted.remove(&key);
-        }
-        true
+    /// The locks of this node with one key, or with all.
+    pub(crate) fn list(&self, key: Option<Key>) -> Vec<AdvisoryLock> {
+        lock(&self.table).list(key)
     }
 
-    /// Whether a session waits for itself, through other waiting sessions.
-    fn waits_for_itself(&self, holder: Holder) -> bool {
-        let (mut seen, mut next) = (BTreeSet::new(), vec![holder]);
-        while let Some(waiting) = next.pop() {
-            let Some((key, mode)) = self.waiting.get(&waiting) else { continue };
-            for other in self.in_the_way(waiting, *key, *mode) {
-                if other == holder {
-                    return true;
+    /// Renews the lease while locks are held, and ends their sessions if it runs out. Runs until it is dropped.
+    pub(crate) async fn keep_lease(&self, activity: &Activity) {
+        let Some(peers) = &self.peers else { return };
+        loop {
+            sleep(RENEWAL).await;
+            let view = peers.cluster.catalog.current();
+            self.forgotten(&view);
+            let held = self.granted();
+            if held.is_empty() {
+                continue;
+            }
+            if self.has_lost_lease(&view) {
+                for pid in held {
+                    tracing::warn!(pid, "this node was cut off; ending a session whose advisory lock may be lost");
+                    activity.signal(&SignalSessionRequest { pid, terminates: true, secret: None });
                 }
-                if seen.insert(other) {
-                    next.push(other);
-                }
+            } else if let Err(error) = self.confirm(peers, RENEWAL).await {
+                tracing::debug!(%error, "could not renew the lease of advisory locks");
             }
         }
-        false
+    }
+
+    fn granted(&self) -> Vec<i32> {
+        self.list(None).iter().filter(|lock| lock.state() == AdvisoryState::Granted).map(|lock| lock.pid).collect()
+    }
+
+    /// Whether locks are held that another node may have granted again.
+    fn has_lost_lease(&self, view: &CatalogView) -> bool {
+        let is_over = lock(&self.confirmed).is_none_or(|at| at.elapsed() > LEASE);
+        is_over && access_nodes(view).len() > 1 && !self.granted().is_empty()
+    }
+
+    /// Renews the lease if this node lives by the newest catalog. A lost lease stays lost until its locks are gone.
+    async fn confirm(&self, peers: &Peers, wait: Duration) -> Result<bool, Refusal> {
+        let asked = Instant::now();
+        let view = peers.cluster.confirmed_view(asked + wait).await?;
+        let lives = view.node(peers.node).is_some_and(|node| node.state != NodeState::Dead);
+        let is_renewed = lives && !self.has_lost_lease(&view);
+        if is_renewed {
+            let mut confirmed = lock(&self.confirmed);
+            *confirmed = Some(asked).max(*confirmed);
+        }
+        Ok(is_renewed)
+    }
+
+    /// Notes the dead nodes of `view`, and returns those whose leases have ended.
+    fn forgotten(&self, view: &CatalogView) -> Vec<NodeId> {
+        let mut since = lock(&self.dead_since);
+        let dead = access_nodes(view).into_iter().filter(|node| node.state == NodeState::Dead);
+        *since = dead.map(|node| (node.id, since.get(&node.id).copied().unwrap_or_else(Instant::now))).collect();
+        since.iter().filter(|(_, since)| since.elapsed() >= FORGOTTEN_AFTER).map(|(node, _)| *node).collect()
     }
 }
 
-#[cfg(test)]
-mod tests {
-    use std::sync::Arc;
-
-    use super::*;
-
-    const EXCLUSIVE: Mode = Mode { is_shared: false, of_transaction: false };
-    const SHARED: Mode = Mode { is_shared: true, of_transaction: false };
-    const OF_TRANSACTION: Mode = Mode { is_shared: false, of_transaction: true };
-
-    #[test]
-    fn a_lock_is_held_as_often_as_it_was_taken() {
-        let locks = AdvisoryLocks::new(|| 1);
-        let key = Key::One(7);
-        assert_eq!(locks.try_lock(1, key, EXCLUSIVE), Ok(true));
-        assert_eq!(locks.try_lock(1, key, EXCLUSIVE), Ok(true));
-        assert_eq!(locks.try_lock(2, key, SHARED), Ok(false));
-        assert_eq!(locks.try_lock(2, Key::Two(0, 7), EXCLUSIVE), Ok(true));
-        assert!(locks.unlock(1, key, false) && locks.unlock(1, key, false) && !locks.unlock(1, key, false));
-        assert_eq!(locks.try_lock(2, key, SHARED), Ok(true));
-        assert_eq!(locks.try_lock(3, key, SHARED), Ok(true));
-        assert_eq!(locks.try_lock(3, key, EXCLUSIVE), Ok(false));
-    }
-
-    #[test]
-    fn a_transaction_ends_its_own_locks_only() {
-        let locks = AdvisoryLocks::new(|| 1);
-        locks.try_lock(1, Key::One(1), EXCLUSIVE).unwrap();
-        locks.try_lock(1, Key::One(2), OF_TRANSACTION).unwrap();
-        locks.end(1, true);
-        assert_eq!(locks.try_lock(2, Key::One(1), EXCLUSIVE), Ok(false));
-        assert_eq!(locks.try_lock(2, Key::One(2), EXCLUSIVE), Ok(true));
-        locks.unlock_all(1);
-        assert_eq!(locks.try_lock(2, Key::One(1), EXCLUSIVE), Ok(true));
-        assert_eq!(AdvisoryLocks::new(|| 3).try_lock(1, Key::One(1), SHARED).unwrap_err().sqlstate, "0A000");
-    }
-
-    #[tokio::test]
-    async fn who_waits_gets_the_lock_when_it_is_free() {
-        let locks = Arc::new(AdvisoryLocks::new(|| 1));
-        locks.lock(1, Key::One(1), EXCLUSIVE).await.unwrap();
-        let waiting = tokio::spawn({
-            let locks = Arc::clone(&locks);
-            async move { locks.lock(2, Key::One(1), EXCLUSIVE).await }
-        });
-        while !locks.state().waiting.contains_key(&2) {
-            tokio::task::yield_now().await;
+impl Entered<'_> {
+    /// Takes the lock if nothing but waiting requests conflict with it. Returns the obstacle.
+    async fn attempt(&self) -> Result<AdvisoryState, Refusal> {
+        let Self { locks, request, number } = *self;
+        {
+            let mut table = lock(&locks.table);
+            match request.obstacle(&table.list(Some(request.key))) {
+                AdvisoryState::Waiting => table.set(request.key, number, AdvisoryState::Claimed),
+                obstacle => return Ok(obstacle),
+            }
         }
-        locks.end(1, false);
-        waiting.await.unwrap().unwrap();
-        assert!(locks.state().waiting.is_empty());
+        let obstacle = locks.obstacle_elsewhere(&request).await?;
+        let state = if obstacle == AdvisoryState::Waiting { AdvisoryState::Granted } else { AdvisoryState::Waiting };
+        lock(&locks.table).set(request.key, number, state);
+        Ok(obstacle)
     }
+}
 
-    #[tokio::test]
-    async fn a_circle_of_waits_is_broken() {
-        let locks = Arc::new(AdvisoryLocks::new(|| 1));
-        locks.lock(1, Key::One(1), EXCLUSIVE).await.unwrap();
-        locks.lock(2, Key::One(2), EXCLUSIVE).await.unwrap();
-        let waiting = tokio::spawn({
-            let locks = Arc::clone(&locks);
-            async move { locks.lock(1, Key::One(2), EXCLUSIVE).await }
-        });
-        while !locks.state().waiting.contains_key(&1) {
-            tokio::task::yield_now().await;
-        }
-        assert_eq!(locks.lock(2, Key::One(1), EXCLUSIVE).await.unwrap_err().sqlstate, "40P01");
-        locks.end(2, false);
-        waiting.await.unwrap().unwrap();
+impl Drop for Entered<'_> {
+    fn drop(&mut self) {
+        let mut table = lock(&self.locks.table);
+        table.remove(self.request.key, |entry| entry.number == self.number && entry.state != AdvisoryState::Granted);
     }
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -13,7 +13,6 @@ use meridian_client::cluster::{Cluster, Transactions};
 use meridian_fragment::OperatorPool;
 use meridian_hyperfunctions::made::set_bytes_max;
 use meridian_proto::NodeId;
-use meridian_proto::catalog::{Node, NodeRole};
 use tokio::sync::Semaphore;
 
 use crate::activity::Activity;
@@ -22,6 +21,7 @@ use crate::error::SqlError;
 use crate::exec::gap_fill::Planner;
 use crate::exec::heavy::HeavyThreads;
 use crate::exec::texts::{TEXT_BATCH_ROWS, TURN_BYTES, Texts};
+use crate::peers::Peers;
 use crate::plan_cache::PlanCache;
 use crate::sequences::Sequences;
 use crate::sql::plan::base_state;
@@ -93,9 +93,7 @@ impl GatewayContext {
         let heavy = HeavyThreads::start()
             .map_err(|error| SqlError::new("53000", format!("could not start the threads of queries: {error}")))?;
         let sequences = Arc::new(Sequences::new(cluster.clone()));
-        let catalog = cluster.catalog.clone();
-        let is_access = |node: &&Arc<Node>| node.role == NodeRole::Access;
-        let access_nodes = move || catalog.current().nodes().filter(is_access).count();
+        let peers = Peers { cluster: cluster.clone(), node };
         Ok(Arc::new(Self {
             cluster,
             transactions,
@@ -107,9 +105,9 @@ impl GatewayContext {
             turns: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
             heavy,
             plans: Arc::default(),
-            locks: Arc::new(AdvisoryLocks::new(access_nodes)),
+            locks: Arc::new(AdvisoryLocks::new(peers.clone())),
             sequences,
-            activity: Arc::default(),
+            activity: Arc::new(Activity::new(peers)),
             queries: AtomicU64::new(1),
         }))
     }

@@ -11,6 +11,8 @@ pub mod outcome;
 mod panics;
 pub mod settings;
 
+mod peers;
+
 mod activity;
 mod advisory;
 mod password;
@@ -31,6 +33,7 @@ pub mod gateway;
 pub use context::{GatewayContext, StatementResources};
 pub use error::SqlError;
 pub use outcome::{CopyIn, Notice, Outcome, OutputColumn, RowStream};
+pub use password::random_password;
 pub use plan_cache::{PlanCache, PlanCacheFigures};
 pub use session::{Prepared, Session, TransactionStatus};
 pub use sql::Statement;

@@ -11,7 +11,7 @@ use subtle::ConstantTimeEq;
 
 use crate::error::SqlError;
 
-/// PostgreSQL's `scram_iterations`.
+/// The default and the minimum of `scram_iterations` (RFC 7677).
 const ITERATIONS: u32 = 4096;
 const SALT_BYTES: usize = 16;
 const NONCE_BYTES: usize = 18;
@@ -44,8 +44,8 @@ impl fmt::Display for Verifier {
 
 impl Verifier {
     /// The verifier of a new password.
-    pub(crate) fn new(password: &str) -> Self {
-        Self::with_salt(password, rand::random::<[u8; SALT_BYTES]>().to_vec(), ITERATIONS)
+    pub(crate) fn new(password: &str, iterations: u32) -> Self {
+        Self::with_salt(password, rand::random::<[u8; SALT_BYTES]>().to_vec(), iterations)
     }
 
     fn with_salt(password: &str, salt: Vec<u8>, iterations: u32) -> Self {
@@ -73,15 +73,18 @@ impl Verifier {
 
     /// A verifier that no password fits, for roles that do not exist. The salt depends on the name, so that repeated
     /// attempts see the same one, as with a real role.
-    pub(crate) fn of_nobody(name: &str, secret: &Key) -> Self {
+    pub(crate) fn of_nobody(name: &str, secret: &[u8]) -> Self {
         let salt = sign(secret, name.as_bytes())[..SALT_BYTES].to_vec();
         Self { iterations: ITERATIONS, salt, stored_key: sign(secret, b"stored"), server_key: sign(secret, b"server") }
     }
 }
 
 /// What a role's PASSWORD clause gives: a password, or the verifier that a client made of it.
-pub(crate) fn verifier_of(password: &str) -> Result<Verifier, SqlError> {
+pub(crate) fn verifier_of(password: &str, iterations: u32) -> Result<Verifier, SqlError> {
     if let Some(verifier) = Verifier::parse(password) {
+        if verifier.iterations < ITERATIONS {
+            return Err(SqlError::new("22023", format!("a SCRAM verifier needs at least {ITERATIONS} iterations")));
+        }
         return Ok(verifier);
     }
     let is_md5 = password.len() == 35
@@ -90,7 +93,15 @@ pub(crate) fn verifier_of(password: &str) -> Result<Verifier, SqlError> {
         return Err(SqlError::unsupported("passwords that are hashed by MD5 are not supported")
             .with_hint("Give the password itself, or a SCRAM-SHA-256 verifier."));
     }
-    Ok(Verifier::new(password))
+    Ok(Verifier::new(password, iterations))
+}
+
+/// A new password of 128 random bits, and its verifier.
+#[must_use]
+pub fn random_password() -> (String, String) {
+    let password = format!("{:032x}", rand::random::<u128>());
+    let verifier = Verifier::new(&password, ITERATIONS).to_string();
+    (password, verifier)
 }
 
 fn sign(key: &[u8], message: &[u8]) -> Key {
@@ -220,18 +231,19 @@ mod tests {
 
     #[test]
     fn a_verifier_is_stored_as_text() {
-        let verifier = Verifier::new("secret");
+        let verifier = Verifier::new("secret", ITERATIONS);
         assert_eq!(Verifier::parse(&verifier.to_string()).as_ref(), Some(&verifier));
-        assert_eq!(verifier_of(&verifier.to_string()).unwrap(), verifier, "a client may send a verifier");
+        assert_eq!(verifier_of(&verifier.to_string(), ITERATIONS).unwrap(), verifier, "a client may send a verifier");
         assert!(!format!("{verifier:?}").contains(&STANDARD.encode(verifier.stored_key)));
-        assert_eq!(verifier_of("md50123456789abcdef0123456789abcdef").unwrap_err().sqlstate, "0A000");
+        assert_eq!(verifier_of("md50123456789abcdef0123456789abcdef", ITERATIONS).unwrap_err().sqlstate, "0A000");
         assert!(Verifier::parse("SCRAM-SHA-256$0:a$b:c").is_none());
     }
 
     #[test]
     fn first_messages_are_checked() {
         let begin = |message: &str, certificate: Option<&[u8]>, can_bind| {
-            Exchange::begin(Verifier::new("x"), message, certificate, can_bind).map(|exchange| exchange.binding)
+            Exchange::begin(Verifier::new("x", ITERATIONS), message, certificate, can_bind)
+                .map(|exchange| exchange.binding)
         };
         assert_eq!(begin("n,,n=,r=abc", None, true).unwrap(), "biws");
         assert!(begin("p=tls-server-end-point,,n=,r=abc", Some(b"hash"), true).is_ok());

@@ -21,6 +21,7 @@ mod locking;
 mod write;
 
 mod alter;
+mod audit;
 mod change;
 mod change_table;
 mod copy;
@@ -45,7 +46,7 @@ use self::copy::CopyState;
 use self::cursors::Cursors;
 use self::transaction::Open;
 pub(crate) use self::transaction::meta_deadline;
-use crate::activity::Present;
+use crate::activity::{Link, Present};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::access::Actor;
@@ -136,13 +137,28 @@ impl Session {
         self.present = Some(activity.enter(pid, &self.user, Some(peer), &self.settings, clock_us()));
     }
 
+    /// Lets other sessions signal this one.
+    pub(crate) fn attach(&self, link: Box<dyn Link>) {
+        if let Some(present) = &self.present {
+            present.attach(link);
+        }
+    }
+
+    /// Sets the parameters that describe the port at which the client came in.
+    pub(crate) fn describe_server(&self, address: Option<SocketAddr>, has_tls: bool, connections_max: usize) {
+        let mut settings = self.settings();
+        if let Some(address) = address {
+            settings.describe("listen_addresses", address.ip().to_canonical().to_string());
+            settings.describe("port", address.port().to_string());
+        }
+        settings.describe("ssl", if has_tls { "on" } else { "off" }.to_owned());
+        settings.describe("max_connections", connections_max.to_string());
+    }
+
     /// Notes the start of a statement. `query` is its text; `None` if the text was noted before.
     pub fn begin_statement(&self, query: Option<&str>) {
         if let Some(present) = &self.present {
-            // Other roles read this text in pg_stat_activity.
-            let is_secret = |query: &str| query.to_ascii_lowercase().contains("password");
-            let shown = query.map(|query| if is_secret(query) { "<statement with a password>" } else { query });
-            present.begin(shown, clock_us());
+            present.begin(query, clock_us());
         }
     }
 
@@ -196,13 +212,24 @@ impl Session {
             let message = format!("bind message supplies {given} parameters, but prepared statement requires {wanted}");
             return Err(SqlError::new("08P01", message));
         }
-        caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await
+        let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
+        self.conclude(&prepared.statement, outcome)
     }
 
     /// Prepares and executes a statement with a single timestamp, for the simple protocol.
     pub async fn run(&mut self, statement: Statement, cancel: CancellationToken) -> Result<Outcome, SqlError> {
         self.check_not_failed(&statement)?;
-        caught(self.run_statement(&statement, &[], &cancel)).await
+        let outcome = caught(self.run_statement(&statement, &[], &cancel)).await;
+        self.conclude(&statement, outcome)
+    }
+
+    fn conclude(&self, statement: &Statement, outcome: Result<Outcome, SqlError>) -> Result<Outcome, SqlError> {
+        // The next transaction may begin before the session rests.
+        if matches!(statement, Statement::Commit { .. } | Statement::Rollback { .. }) {
+            self.gateway.locks.end(self.pid, true);
+        }
+        self.audit(statement, &outcome);
+        outcome
     }
 
     /// Saves a named prepared statement. Parse messages and SQL's PREPARE share one namespace. Fails with 42P05 if the

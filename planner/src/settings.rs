@@ -137,6 +137,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "random_page_cost" = "4", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a nonsequentially fetched disk page.";
     "role" = "none", Kind::Fixed, false, "Sets the current role.";
     "row_security" = "on", Kind::Bool, false, "Enable row security.";
+    "scram_iterations" = "4096", integer(4096, 1_000_000, Unit::None), false, "Sets the number of hash rounds for new passwords.";
     "search_path" = "\"$user\", public", Kind::Text, false, "Sets the schema search order for names that are not schema-qualified.";
     "seq_page_cost" = "1", Kind::Real { min: 0.0, max: f64::MAX }, false, "Sets the planner's estimate of the cost of a sequentially fetched disk page.";
     "server_encoding" = "UTF8", Kind::Fixed, true, "Shows the server (database) character set encoding.";
@@ -246,6 +247,11 @@ impl Settings {
         self.start.insert("is_superuser".to_owned(), "off".to_owned());
     }
 
+    /// Sets a fixed parameter that describes the server.
+    pub(crate) fn describe(&mut self, key: &str, value: String) {
+        self.start.insert(key.to_owned(), value);
+    }
+
     fn start_with(&mut self, name: &str, value: &str) -> Result<(), SqlError> {
         let key = canonical_key(name);
         let value = self.check(&key, value)?;
@@ -307,6 +313,15 @@ impl Settings {
     /// Sets a parameter that SET cannot set. The caller has checked that the session may do so.
     pub(crate) fn assign(&mut self, key: &str, value: Option<String>, local: bool) {
         self.put(key, value, local);
+    }
+
+    /// RESET ALL. The role and the modes of the transaction stay, or a pool's reset would raise privileges.
+    pub(crate) fn reset_preferences(&mut self) {
+        let stays = |key: &String, _: &mut String| IDENTITY.contains(&key.as_str()) || key.starts_with("transaction_");
+        self.current.retain(stays);
+        if let Some(saved) = &mut self.transaction {
+            saved.after.retain(stays);
+        }
     }
 
     pub fn reset_all(&mut self) {
@@ -443,6 +458,8 @@ impl Settings {
     }
 }
 
+/// Parameters that say who the session is.
+const IDENTITY: [&str; 3] = ["role", "session_authorization", "is_superuser"];
 const DATE_STYLE: &str = "datestyle";
 
 /// Parses a DateStyle that was already checked.
@@ -475,7 +492,7 @@ fn check(key: &str, value: &str) -> Result<String, SqlError> {
     };
     let name = definition.name;
     match definition.kind {
-        Kind::Fixed if value == definition.default => Ok(value.to_owned()),
+        Kind::Fixed if value == definition.default && !IDENTITY.contains(&key) => Ok(value.to_owned()),
         Kind::Fixed => Err(cannot_change(name)),
         Kind::Bool => parse_bool(value)
             .map(|on| if on { "on" } else { "off" }.to_owned())

@@ -18,11 +18,12 @@ pub const PUBLIC_SCHEMA_OID: u32 = 2200;
 pub const PREDEFINED: [(RoleId, &str); 4] = [
     (READ_ALL_DATA, "pg_read_all_data"),
     (WRITE_ALL_DATA, "pg_write_all_data"),
-    (RoleId(3373), "pg_monitor"),
+    (MONITOR, "pg_monitor"),
     (SIGNAL_BACKEND, "pg_signal_backend"),
 ];
 pub const READ_ALL_DATA: RoleId = RoleId(6181);
 pub const WRITE_ALL_DATA: RoleId = RoleId(6182);
+pub const MONITOR: RoleId = RoleId(3373);
 pub const SIGNAL_BACKEND: RoleId = RoleId(4200);
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

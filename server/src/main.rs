@@ -1,7 +1,8 @@
 //! The binary `meridian`. `cli` reads the command line and `config` the configuration. `node` runs a node, with `admin`
-//! for its health and metrics. `demo` starts a whole cluster of such processes.
+//! for its health and metrics. `demo` starts a whole cluster of such processes. `authority` issues certificates.
 
 mod admin;
+mod authority;
 mod cli;
 mod config;
 mod demo;
@@ -20,6 +21,12 @@ use tikv_jemallocator::Jemalloc;
 /// within two minutes.
 #[global_allocator]
 static ALLOCATOR: Jemalloc = Jemalloc;
+
+/// Options of the allocator. They are part of the program, so every way to build it has them. Pages go back to the
+/// system after a second: with the default of ten, a node looked twice its size after a large statement.
+// SAFETY: jemalloc defines this symbol weakly, as a pointer to a C string, for programs to replace.
+#[unsafe(export_name = "_rjem_malloc_conf")]
+static ALLOCATOR_OPTIONS: &[u8; 37] = b"dirty_decay_ms:1000,muzzy_decay_ms:0\0";
 
 fn main() -> ExitCode {
     match cli::Cli::read().and_then(cli::Cli::run) {

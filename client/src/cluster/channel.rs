@@ -18,6 +18,7 @@ use tokio_stream::Stream;
 use tonic::transport::{Channel, Endpoint, Uri};
 use tower::service_fn;
 
+use super::credentials::Credentials;
 use super::local::{LocalDataNode, LocalMember, WeakDataNode, WeakMember};
 
 /// Longest message between nodes: a piece of rows with its header.
@@ -49,6 +50,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 pub struct Channels {
     pool: Arc<Mutex<Pool>>,
     wide_windows: Arc<Semaphore>,
+    /// `None`: connections are not encrypted.
+    credentials: Option<Arc<Credentials>>,
 }
 
 /// The kind of traffic on a connection. Each kind has its own connection to an address.
@@ -75,7 +78,7 @@ struct Pool {
 
 impl Default for Channels {
     fn default() -> Self {
-        Self { pool: Arc::default(), wide_windows: Arc::new(Semaphore::new(WIDE_WINDOWS_MAX)) }
+        Self { pool: Arc::default(), wide_windows: Arc::new(Semaphore::new(WIDE_WINDOWS_MAX)), credentials: None }
     }
 }
 
@@ -83,6 +86,17 @@ impl Channels {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Channels that use mutual TLS to other processes if there are credentials.
+    #[must_use]
+    pub fn with_credentials(credentials: Option<Arc<Credentials>>) -> Self {
+        Self { credentials, ..Self::default() }
+    }
+
+    #[must_use]
+    pub fn credentials(&self) -> Option<Arc<Credentials>> {
+        self.credentials.clone()
     }
 
     /// The channel for calls to the node at `address` (`host:port`).
@@ -109,7 +123,7 @@ impl Channels {
         }
         let channel = match pool.local.get(address) {
             Some(accept) => connect_local(accept.clone(), traffic),
-            None => connect(address, traffic),
+            None => connect(address, traffic, self.credentials()),
         };
         pool.open.insert(key, channel.clone());
         channel
@@ -177,9 +191,14 @@ fn endpoint(uri: Uri, traffic: Traffic) -> Endpoint {
         .keep_alive_while_idle(true)
 }
 
-fn connect(address: &str, traffic: Traffic) -> Channel {
+fn connect(address: &str, traffic: Traffic, credentials: Option<Arc<Credentials>>) -> Channel {
     let uri = format!("http://{address}").parse().unwrap_or_else(|_| Uri::from_static("http://invalid.invalid:1"));
-    endpoint(uri, traffic).connect_lazy()
+    let Some(credentials) = credentials else { return endpoint(uri, traffic).connect_lazy() };
+    let address = address.to_owned();
+    endpoint(uri, traffic).connect_with_connector_lazy(service_fn(move |_: Uri| {
+        let (credentials, address) = (Arc::clone(&credentials), address.clone());
+        async move { credentials.connect(&address).await.map(TokioIo::new) }
+    }))
 }
 
 fn connect_local(accept: mpsc::Sender<DuplexStream>, traffic: Traffic) -> Channel {

@@ -229,12 +229,12 @@ impl MetaClient {
         let mut backoff = BACKOFF_MIN;
         loop {
             for address in self.addresses() {
-                let Ok(response) =
-                    timed(CALL_TIMEOUT, self.client(&address).status(wire::StatusRequest::default())).await
-                else {
-                    continue;
+                let answer = timed(CALL_TIMEOUT, self.client(&address).status(wire::StatusRequest::default())).await;
+                let status = match answer.map_err(Refusal::from_status) {
+                    Ok(response) => response.into_inner(),
+                    Err(denied @ Refusal::Catalog { .. }) => return Err(denied),
+                    Err(_) => continue,
                 };
-                let status = response.into_inner();
                 if status.leader != 0 && status.leader == status.node {
                     return Ok(status);
                 }

@@ -1,6 +1,12 @@
-//! How a node reaches the others. Modules in order: channels, the meta group's client, the catalog view and its watch,
-//! the data path's calls, calls within the process, seals, maintenance of whole chunks, the coordinator's core and its
-//! runner.
+//! How a node reaches the others. Modules in order: files that are read again, certificates and their subjects,
+//! channels, the meta group's client, the catalog view and its watch, the data path's calls, calls within the process,
+//! seals, maintenance of whole chunks, the coordinator's core and its runner.
+
+pub mod reloaded;
+
+pub mod subject;
+
+pub mod credentials;
 
 pub mod channel;
 pub mod coordinator;
@@ -15,6 +21,11 @@ pub mod transaction;
 pub mod upkeep;
 pub mod view;
 pub mod watch;
+
+use std::sync::Arc;
+
+use meridian_proto::Refusal;
+use tokio::time::Instant;
 
 pub use channel::{Channels, LocalListener};
 pub use data::SendError;
@@ -42,5 +53,11 @@ impl Cluster {
         let meta = MetaClient::new(channels.clone(), addresses);
         let catalog = CatalogWatch::start(meta.clone());
         Self { channels, meta, catalog }
+    }
+
+    /// A view with every change that was acknowledged before this call.
+    pub async fn confirmed_view(&self, deadline: Instant) -> Result<Arc<CatalogView>, Refusal> {
+        let (_, version) = self.meta.timestamp(deadline).await?;
+        self.catalog.wait_for(version, deadline).await
     }
 }

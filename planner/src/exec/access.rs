@@ -62,7 +62,12 @@ impl Actor {
     }
 
     pub(crate) fn is_member(&self, role: RoleId) -> bool {
-        self.is_superuser || self.memberships.contains(&role)
+        self.is_superuser || self.was_granted(role)
+    }
+
+    /// Whether the role is `role` or in it by grants. Unlike in [`Self::is_member`], being a superuser does not count.
+    pub(crate) fn was_granted(&self, role: RoleId) -> bool {
+        self.memberships.contains(&role)
     }
 
     /// Whether the role has the privileges of `role` without SET ROLE.

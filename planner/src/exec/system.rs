@@ -17,6 +17,8 @@ mod information_schema;
 pub(crate) mod keywords;
 mod roles;
 mod sequences;
+mod sessions;
+mod signals;
 mod views;
 
 mod objects;
@@ -54,6 +56,10 @@ pub(crate) fn system_table(
 ) -> Option<Arc<dyn TableProvider>> {
     let definition = definitions::find(schema, name)?;
     let catalog = catalog.clone();
+    if sessions::VIEWS.contains(&definition.name) {
+        let read = move || sessions::read(definition, catalog.clone());
+        return Some(VirtualTable::of_future(Arc::clone(&definition.arrow), read));
+    }
     Some(VirtualTable::of_batches(Arc::clone(&definition.arrow), move || read(definition, &catalog)))
 }
 

@@ -45,6 +45,17 @@ impl VirtualTable {
         Arc::new(Self { schema, read: Arc::new(read) })
     }
 
+    /// A table whose only batch is awaited.
+    pub(crate) fn of_future<F>(
+        schema: SchemaRef,
+        read: impl Fn() -> F + Send + Sync + 'static,
+    ) -> Arc<dyn TableProvider>
+    where
+        F: Future<Output = Result<RecordBatch>> + Send + 'static,
+    {
+        Arc::new(Self { schema, read: Arc::new(move |_: &[usize]| stream::once(read()).boxed()) })
+    }
+
     /// A table whose rows are computed synchronously.
     pub(crate) fn of_batches(
         schema: SchemaRef,

@@ -4,6 +4,7 @@
 pub mod counters;
 mod jobs;
 pub mod pg;
+pub mod sessions;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -65,6 +66,8 @@ pub fn start(options: GatewayOptions) -> Gateway {
     let closing = CancellationToken::new();
     let GatewayOptions { sql_listener, context, connections_max, message_bytes_max, admission, drain } = options;
     let plans = Arc::clone(&context.plans);
+    let (locks, activity) = (Arc::clone(&context.locks), Arc::clone(&context.activity));
+    tokio::spawn(closing.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
     let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone()));
     let door = pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped);

@@ -37,7 +37,7 @@ impl Session {
                 self.set_role(name, &SetValue::Default, false)?;
             }
             Some(name) => self.settings().reset(name, false)?,
-            None => self.settings().reset_all(),
+            None => self.settings().reset_preferences(),
         }
         Ok(Outcome::Done { tag: "RESET".to_owned() })
     }

@@ -472,7 +472,10 @@ impl Session {
                 self.notice("NOTICE", "00000", "empty string is not a valid password, clearing password");
                 Some(None)
             }
-            Some(Some(password)) => Some(Some(verifier_of(password)?.to_string())),
+            Some(Some(password)) => {
+                let iterations = u32::try_from(self.number("scram_iterations")).unwrap_or(u32::MAX);
+                Some(Some(verifier_of(password, iterations)?.to_string()))
+            }
             Some(None) => Some(None),
             None => None,
         };

@@ -127,6 +127,7 @@ impl Session {
         self.prepared.clear();
         self.cursors.close(None)?;
         self.settings().reset_all();
+        self.gateway.locks.unlock_all(self.pid);
         Ok(Outcome::Done { tag: "DISCARD ALL".to_owned() })
     }
 

@@ -68,6 +68,7 @@ impl Kind {
 
     fn unit(self) -> Option<&'static str> {
         match self {
+            Self::Integer { unit: Unit::S, .. } => Some("s"),
             Self::Integer { unit: Unit::Ms, .. } => Some("ms"),
             Self::Integer { unit: Unit::KiB, .. } => Some("kB"),
             _ => None,

@@ -68,7 +68,7 @@ pub(crate) mod tests {
             session_user: "meridian".to_owned(),
             database: "meridian".to_owned(),
             pid: 7,
-            locks: Arc::new(AdvisoryLocks::new(|| 1)),
+            locks: Arc::default(),
             sequences: Arc::default(),
             transaction_us: now_us,
             statement_us: now_us + 1,

@@ -1,9 +1,12 @@
 //! `meridian cluster` and `meridian node`: asks the access nodes of a running cluster.
 
 use std::future::Future;
+use std::path::Path;
+use std::sync::Arc;
 use std::time::Duration;
 
 use clap::{Args, Subcommand};
+use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
 use meridian_client::cluster::{Channels, MetaClient};
 use meridian_proto::{Refusal, wire};
 use serde_json::{Value, json};
@@ -29,9 +32,17 @@ pub struct ClusterArgs {
         value_parser = parse_address
     )]
     cluster: Vec<String>,
+    /// The folder of the client `meridian` from `meridian cert`, for a cluster with certificates
+    #[arg(long, env = "MERIDIAN_CERTS", value_name = "FOLDER", value_parser = open_credentials)]
+    certs: Option<Arc<Credentials>>,
     /// Seconds to wait for an answer
     #[arg(long, value_name = "SECONDS", default_value_t = TIMEOUT_DEFAULT_S)]
     timeout: u64,
+}
+
+fn open_credentials(folder: &str) -> Result<Arc<Credentials>, String> {
+    let (client, node) = (CertificateFiles::of_client(Path::new(folder)), CertificateFiles::of_node(Path::new(folder)));
+    Credentials::open(if node.certificate.exists() { node } else { client }).map(Arc::new)
 }
 
 fn parse_address(text: &str) -> Result<String, String> {
@@ -86,6 +97,9 @@ Examples:
         /// have the same name, only the id tells which one is meant
         #[arg(value_name = "NODE")]
         node: String,
+        /// Refuse unless the cluster has this id, as `cluster status` shows it
+        #[arg(long, value_name = "ID")]
+        cluster_id: Option<String>,
         #[command(flatten)]
         cluster: ClusterArgs,
     },
@@ -116,8 +130,8 @@ pub fn run_node(verb: NodeVerb) -> Result<(), Failure> {
             }
             print_line(nodes_table(&status).to_string().trim_end())
         }
-        NodeVerb::Remove { node, cluster } => {
-            let removed = block_on(cluster.remove(&node))?;
+        NodeVerb::Remove { node, cluster_id, cluster } => {
+            let removed = block_on(cluster.remove(&node, cluster_id.as_deref()))?;
             print_line(&format!("{removed} is no longer part of the cluster"))
         }
     }
@@ -125,7 +139,7 @@ pub fn run_node(verb: NodeVerb) -> Result<(), Failure> {
 
 impl ClusterArgs {
     fn client(&self) -> MetaClient {
-        MetaClient::new(Channels::new(), self.cluster.clone())
+        MetaClient::new(Channels::with_credentials(self.certs.clone()), self.cluster.clone())
     }
 
     fn deadline(&self) -> Instant {
@@ -134,7 +148,12 @@ impl ClusterArgs {
 
     /// A failure that names the addresses asked, since a wrong address is the usual mistake.
     fn failure(&self, what: &str, refusal: &Refusal) -> Failure {
-        Failure::failed(format!("could not {what} at {}: {refusal}", self.cluster.join(", ")))
+        let hint = match (&self.certs, refusal) {
+            (Some(certs), _) => certs.last_failure().map(|reason| format!(" (TLS: {reason})")).unwrap_or_default(),
+            (None, Refusal::Unavailable(_)) => " (a cluster with certificates needs --certs)".to_owned(),
+            (None, _) => String::new(),
+        };
+        Failure::failed(format!("could not {what} at {}: {refusal}{hint}", self.cluster.join(", ")))
     }
 
     async fn init(&self, replication_factor: u32) -> Result<wire::InitClusterResponse, Failure> {
@@ -166,20 +185,21 @@ impl ClusterArgs {
     }
 
     /// Removes the node with this name or id, and returns a description of it.
-    async fn remove(&self, meant: &str) -> Result<String, Failure> {
+    async fn remove(&self, meant: &str, cluster_id: Option<&str>) -> Result<String, Failure> {
+        let status = self.status().await?;
+        let cluster = format!("cluster {} at {}", status.cluster_id, self.cluster.join(", "));
+        if let Some(other) = cluster_id.filter(|id| *id != status.cluster_id) {
+            return Err(Failure::failed(format!("this is {cluster}, not cluster {other}; nothing was removed")));
+        }
+        let nodes: Vec<&wire::Node> = status.nodes.iter().filter_map(|status| status.node.as_ref()).collect();
         let (id, told) = match meant.parse::<u64>() {
             Ok(id) => (id, format!("node {id}")),
-            Err(_) => self.find(meant).await?,
+            Err(_) => find_by_name(&nodes, meant).map_err(Failure::failed)?,
         };
+        print_line(&format!("removing {told} from {cluster}"))?;
         let removed = self.client().leave(id, self.deadline()).await;
         removed.map_err(|refusal| self.failure(&format!("remove {told}"), &refusal))?;
         Ok(told)
-    }
-
-    async fn find(&self, name: &str) -> Result<(u64, String), Failure> {
-        let status = self.status().await?;
-        let nodes: Vec<&wire::Node> = status.nodes.iter().filter_map(|status| status.node.as_ref()).collect();
-        find_by_name(&nodes, name).map_err(Failure::failed)
     }
 }
 

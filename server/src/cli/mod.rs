@@ -1,5 +1,6 @@
 //! The command line: nouns, verbs, flags. Each command ends in `Ok` or in a [`Failure`].
 
+mod cert;
 mod cluster;
 mod config;
 mod start;
@@ -53,6 +54,9 @@ Examples:
         #[command(subcommand)]
         verb: cluster::NodeVerb,
     },
+    /// Create certificates for nodes and clients
+    #[command(after_help = cert::EXAMPLES)]
+    Cert(cert::CertArgs),
     /// Run a cluster of six processes with real data, in a temporary folder
     #[command(after_help = "Example: meridian demo --exit")]
     Demo(crate::demo::DemoArgs),
@@ -94,6 +98,7 @@ impl Cli {
             Command::Start(args) => start::run(*args),
             Command::Cluster { verb } => cluster::run_cluster(verb),
             Command::Node { verb } => cluster::run_node(verb),
+            Command::Cert(args) => cert::run(args),
             Command::Demo(args) => crate::demo::run(args),
             Command::Config { verb } => config::run(verb),
             Command::Version(output) => version(output),

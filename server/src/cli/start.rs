@@ -28,6 +28,9 @@ pub struct ConfigArgs {
     /// Folder that this node alone writes to
     #[arg(long, value_name = "PATH")]
     data_dir: Option<String>,
+    /// This node's folder from `meridian cert`: TLS for nodes and clients
+    #[arg(long, value_name = "FOLDER")]
+    certs: Option<String>,
     /// Access nodes of the cluster to join, separated by commas
     #[arg(long, value_name = "ADDRESSES")]
     join: Option<String>,
@@ -88,6 +91,7 @@ impl ConfigArgs {
             ("--role", "node.role", &self.role),
             ("--name", "node.name", &self.name),
             ("--data-dir", "node.data_dir", &self.data_dir),
+            ("--certs", "node.certs", &self.certs),
             ("--join", "cluster.join", &self.join),
             ("--sql-listen", "sql.listen", &self.sql_listen),
             ("--cluster-listen", "cluster.listen", &self.cluster_listen),

@@ -46,6 +46,12 @@ pub const KEYS: &[Key] = &[
         default: "./meridian-data",
         meaning: "folder that this node alone writes to",
     },
+    Key {
+        name: "node.certs",
+        form: Form::Path,
+        default: "",
+        meaning: "this node's folder from `meridian cert`: TLS for nodes and clients; empty: nodes trust every caller",
+    },
     Key { name: "sql.listen", form: Form::Address, default: "127.0.0.1:5433", meaning: "PostgreSQL protocol" },
     Key {
         name: "sql.advertise",
@@ -75,14 +81,38 @@ pub const KEYS: &[Key] = &[
         name: "sql.certificate",
         form: Form::Path,
         default: "",
-        meaning: "PEM file with the certificate for TLS, and those that signed it; empty: no TLS",
+        meaning: "PEM file with the certificate for TLS, and those that signed it; empty: that of node.certs, or no TLS",
     },
     Key { name: "sql.key", form: Form::Path, default: "", meaning: "PEM file with the key of sql.certificate" },
+    Key {
+        name: "sql.client_ca",
+        form: Form::Path,
+        default: "",
+        meaning: "PEM file with the authorities of clients' certificates; empty: that of node.certs, or none",
+    },
+    Key {
+        name: "sql.connections",
+        form: Form::Count,
+        default: "1000",
+        meaning: "most SQL connections of an access node",
+    },
+    Key {
+        name: "sql.login_timeout",
+        form: Form::Duration,
+        default: "60s",
+        meaning: "time that a client has for TLS and its password",
+    },
+    Key {
+        name: "sql.logins_per_address",
+        form: Form::Count,
+        default: "1000",
+        meaning: "most connections from one address that are not logged in yet",
+    },
     Key {
         name: "sql.access_rules",
         form: Form::Path,
         default: "",
-        meaning: "file in the form of pg_hba.conf; empty: this machine is trusted, all others need a password",
+        meaning: "file in the form of pg_hba.conf; empty: all need a password, but without node.certs this machine is trusted",
     },
     Key { name: "cluster.listen", form: Form::Address, default: "127.0.0.1:5435", meaning: "node to node" },
     Key {

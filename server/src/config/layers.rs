@@ -12,7 +12,7 @@ use super::keys::{self, Form, KEYS, Key};
 use crate::failure::Failure;
 
 /// Variables of Meridian that are not configuration keys.
-const OTHER_VARIABLES: &[&str] = &["MERIDIAN_CONFIG", "MERIDIAN_BIN", "MERIDIAN_CLUSTER"];
+const OTHER_VARIABLES: &[&str] = &["MERIDIAN_CONFIG", "MERIDIAN_BIN", "MERIDIAN_CLUSTER", "MERIDIAN_CERTS"];
 
 /// All keys with their values.
 #[derive(Clone, Debug)]

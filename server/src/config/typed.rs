@@ -12,6 +12,8 @@ pub struct Config {
     pub role: Role,
     pub name: String,
     pub data_dir: PathBuf,
+    /// Folder with the certificates for mutual TLS.
+    pub certs: Option<PathBuf>,
     pub sql_listen: String,
     /// Address for SQL that other nodes are told; `None` for the address to which `sql_listen` was bound.
     pub sql_advertise: Option<String>,
@@ -21,6 +23,10 @@ pub struct Config {
     /// PEM files for TLS; `None` for no TLS.
     pub sql_certificate: Option<PathBuf>,
     pub sql_key: Option<PathBuf>,
+    pub sql_client_ca: Option<PathBuf>,
+    pub connections_max: usize,
+    pub login_timeout: Duration,
+    pub logins_per_address: usize,
     /// Rules for who may connect, in the form of `pg_hba.conf`.
     pub access_rules: Option<PathBuf>,
     pub cluster_listen: String,
@@ -55,6 +61,8 @@ const WAL_FILE_BYTES_MAX: usize = 256 << 20;
 const BLOCK_BYTES: usize = 4096;
 /// Longest name of a node, the same as for PostgreSQL's names.
 const NAME_BYTES_MAX: usize = 63;
+/// Most connections, as in PostgreSQL. A process number has room for four times as many.
+const CONNECTIONS_MAX: usize = 262_143;
 /// Longest wait for memory. Clients and intermediate nodes give up before that.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -78,6 +86,7 @@ impl Config {
             role: Role::from_name(&settings.text("node.role")),
             name: settings.text("node.name"),
             data_dir: PathBuf::from(settings.text("node.data_dir")),
+            certs: path(settings, "node.certs"),
             sql_listen: settings.text("sql.listen"),
             sql_advertise: Some(settings.text("sql.advertise")).filter(|address| !address.is_empty()),
             sql_memory_bytes: sql_memory(settings)?,
@@ -85,6 +94,10 @@ impl Config {
             message_bytes_max: number(settings, "sql.message_memory")?,
             sql_certificate: path(settings, "sql.certificate"),
             sql_key: path(settings, "sql.key"),
+            sql_client_ca: path(settings, "sql.client_ca"),
+            connections_max: number(settings, "sql.connections")?,
+            login_timeout: Duration::from_millis(settings.count("sql.login_timeout")),
+            logins_per_address: number(settings, "sql.logins_per_address")?,
             access_rules: path(settings, "sql.access_rules"),
             cluster_listen: settings.text("cluster.listen"),
             cluster_advertise: Some(settings.text("cluster.advertise")).filter(|address| !address.is_empty()),
@@ -139,6 +152,16 @@ impl Config {
             if bytes < 1 << 20 {
                 return wrong(key, "must be at least 1MiB");
             }
+        }
+        for (key, count) in
+            [("sql.connections", self.connections_max), ("sql.logins_per_address", self.logins_per_address)]
+        {
+            if !(1..=CONNECTIONS_MAX).contains(&count) {
+                return wrong(key, &format!("must be from 1 to {CONNECTIONS_MAX}"));
+            }
+        }
+        if !(1..=600).contains(&self.login_timeout.as_secs()) {
+            return wrong("sql.login_timeout", "must be from 1s to 600s");
         }
         if self.memory_wait > MEMORY_WAIT_MAX {
             return wrong("data.memory_wait", "must be at most 60s");

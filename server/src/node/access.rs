@@ -7,15 +7,18 @@ use std::time::Duration;
 use meridian_client::cluster::{Cluster, Transactions};
 use meridian_meta::{Bootstrap, Member, MemberOptions};
 use meridian_planner::gateway::pg::WaitingRoom;
-use meridian_planner::gateway::{self, Admission, Gateway, GatewayOptions};
+use meridian_planner::gateway::{self, Gateway, GatewayOptions};
 use meridian_planner::{GatewayContext, StatementResources};
-use meridian_proto::NodeId;
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::role::{self, BOOTSTRAP_NAME};
+use meridian_proto::{NodeId, Refusal};
 use tokio::sync::RwLock;
 use tokio::time::Instant;
 
 use super::Node;
+use super::grpc::Services;
 use crate::admin::{Figures, Sources};
+use crate::authority::VERIFIER_FILE;
 use crate::config::{Config, Role};
 use crate::failure::Failure;
 
@@ -63,6 +66,7 @@ impl Access {
     pub async fn open_sql(
         &mut self,
         config: &Config,
+        services: &Services,
         cluster: Cluster,
         waiting_room: WaitingRoom,
         (temporary_files, temporary_space): (PathBuf, u64),
@@ -75,6 +79,7 @@ impl Access {
                 Err(refusal) => tracing::warn!(error = %refusal, "no producer number yet"),
             }
         };
+        set_first_password(config, &cluster).await?;
         let transactions = Transactions::new(cluster.clone(), producer);
         let resources = StatementResources {
             memory_bytes: config.sql_memory_bytes,
@@ -83,14 +88,13 @@ impl Access {
         };
         let context = GatewayContext::new(cluster, transactions, self.node, &resources)
             .map_err(|error| Failure::failed(format!("could not start the gateway: {error}")))?;
-        let admission =
-            Admission::load(config.sql_certificate.clone(), config.sql_key.clone(), config.access_rules.clone());
-        let admission = admission.map_err(Failure::failed)?;
+        services.add(gateway::sessions::service(&context));
         let listener = waiting_room.close().await;
-        let listener = listener.map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
-        let message_bytes_max = config.message_bytes_max;
+        let (listener, admission) =
+            listener.map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
+        let (message_bytes_max, connections_max) = (config.message_bytes_max, config.connections_max);
         let options = GatewayOptions::new(listener, context, admission);
-        self.gateway = Some(gateway::start(GatewayOptions { message_bytes_max, ..options }));
+        self.gateway = Some(gateway::start(GatewayOptions { connections_max, message_bytes_max, ..options }));
         Ok(())
     }
 
@@ -146,6 +150,28 @@ impl Access {
             member.shutdown().await;
         }
     }
+}
+
+/// Gives the superuser the password of `meridian cert setup`, unless the role has ever been changed.
+async fn set_first_password(config: &Config, cluster: &Cluster) -> Result<(), Failure> {
+    let file = config.certs.as_ref().map(|folder| folder.join(VERIFIER_FILE));
+    let Some(file) = file.filter(|file| file.exists()) else { return Ok(()) };
+    let verifier = std::fs::read_to_string(&file).map_err(|error| Failure::path("read", &file, &error))?;
+    while let Err(refusal) = propose_first_password(cluster, verifier.trim()).await {
+        tracing::warn!(error = %refusal, "the superuser has no password yet");
+        tokio::time::sleep(config.heartbeat).await;
+    }
+    Ok(())
+}
+
+async fn propose_first_password(cluster: &Cluster, verifier: &str) -> Result<(), Refusal> {
+    let deadline = Instant::now() + PRODUCER_TIMEOUT;
+    let (view, unchanged) = (cluster.confirmed_view(deadline).await?, role::Role::bootstrap());
+    if view.role_by_name(BOOTSTRAP_NAME).is_some_and(|role| *role == unchanged) {
+        let role = role::Role { verifier: Some(verifier.to_owned()), ..unchanged };
+        cluster.meta.propose(Command::AlterRole(Box::new(role)), deadline).await?;
+    }
+    Ok(())
 }
 
 /// Describes what a member waits for before it serves.

@@ -1,4 +1,4 @@
-//! The server on the cluster port. It offers both services over TCP, and over memory to roles of the same process.
+//! The server on the cluster port. It offers its services over TCP, and over memory to roles of the same process.
 
 use std::convert::Infallible;
 use std::future::Future;
@@ -9,6 +9,8 @@ use std::time::Duration;
 
 use meridian_client::cluster::LocalListener;
 use meridian_client::cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_BYTES, STREAMS_MAX};
+use meridian_client::cluster::credentials::Credentials;
+use meridian_client::cluster::subject::Subject;
 use meridian_proto::Refusal;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
@@ -18,6 +20,7 @@ use tonic::server::NamedService;
 use tonic::transport::Server;
 use tonic::transport::server::TcpIncoming;
 
+use super::handshakes::certified;
 use crate::failure::Failure;
 
 /// Interval and timeout of HTTP/2 pings. A node that lost power or its network closes no connection. Without pings, its
@@ -26,6 +29,8 @@ const KEEP_ALIVE: Duration = Duration::from_secs(5);
 const KEEP_ALIVE_TIMEOUT: Duration = Duration::from_secs(10);
 /// Time that requests in flight have to finish at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
+/// Largest header list of a request. Nodes send a path and a few short headers.
+const HEADER_BYTES_MAX: u32 = 16 << 10;
 
 type Answer = Pin<Box<dyn Future<Output = Result<http::Response<Body>, Infallible>> + Send>>;
 type Handler = Arc<dyn Fn(http::Request<Body>) -> Answer + Send + Sync>;
@@ -68,12 +73,42 @@ impl Service<http::Request<Body>> for Services {
         let name = request.uri().path().split('/').nth(1).unwrap_or_default();
         match self.find(name) {
             Some(handler) => handler(request),
-            None => {
-                let refusal = Refusal::Unavailable(format!("{name} is not served here (yet)"));
-                Box::pin(std::future::ready(Ok(tonic::Status::from(refusal).into_http())))
+            None => refuse(Refusal::Unavailable(format!("{name} is not served here (yet)"))),
+        }
+    }
+}
+
+/// The services behind a check of every call against the caller's certificate.
+#[derive(Clone)]
+struct Guarded {
+    services: Services,
+    cluster: Arc<str>,
+}
+
+impl Service<http::Request<Body>> for Guarded {
+    type Response = http::Response<Body>;
+    type Error = Infallible;
+    type Future = Answer;
+
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn call(&mut self, request: http::Request<Body>) -> Answer {
+        let caller = request.extensions().get::<Arc<Subject>>();
+        let caller = caller.ok_or_else(|| Refusal::catalog("28000", "the caller has no certificate"));
+        match caller.and_then(|caller| caller.check_call(&self.cluster, request.uri().path())) {
+            Ok(()) => self.services.call(request),
+            Err(refusal) => {
+                tracing::warn!(target: "audit", error = %refusal, "refused a call");
+                refuse(refusal)
             }
         }
     }
+}
+
+fn refuse(refusal: Refusal) -> Answer {
+    Box::pin(std::future::ready(Ok(tonic::Status::from(refusal).into_http())))
 }
 
 /// The running server.
@@ -85,18 +120,29 @@ pub struct Grpc {
 }
 
 impl Grpc {
-    pub fn start(listener: std::net::TcpListener, local: LocalListener, services: Services) -> Result<Self, Failure> {
+    pub fn start(
+        listener: std::net::TcpListener,
+        local: LocalListener,
+        services: Services,
+        credentials: Option<Arc<Credentials>>,
+    ) -> Result<Self, Failure> {
         let listener = tokio::net::TcpListener::from_std(listener)
             .map_err(|error| Failure::failed(format!("could not listen for other nodes: {error}")))?;
         let incoming = TcpIncoming::from(listener).with_nodelay(Some(true)).with_keepalive(Some(KEEP_ALIVE));
         let (stop, failed) = (CancellationToken::new(), CancellationToken::new());
-        let over_tcp =
-            server().serve_with_incoming_shutdown(services.clone(), incoming, stop.clone().cancelled_owned());
+        let stopped = stop.clone().cancelled_owned();
+        let over_tcp: Pin<Box<dyn Future<Output = _> + Send>> = match credentials {
+            Some(credentials) => {
+                let guarded = Guarded { services: services.clone(), cluster: credentials.subject().cluster.into() };
+                Box::pin(server().serve_with_incoming_shutdown(guarded, certified(incoming, credentials), stopped))
+            }
+            None => Box::pin(server().serve_with_incoming_shutdown(services.clone(), incoming, stopped)),
+        };
         let over_memory = server().serve_with_incoming_shutdown(services, local, stop.clone().cancelled_owned());
         let run = |over: &'static str, serving: Pin<Box<dyn Future<Output = _> + Send>>| {
             tokio::spawn(run(over, serving, stop.clone(), failed.clone()))
         };
-        let tasks = vec![run("TCP", Box::pin(over_tcp)), run("memory", Box::pin(over_memory))];
+        let tasks = vec![run("TCP", over_tcp), run("memory", Box::pin(over_memory))];
         Ok(Self { stop, failed, tasks })
     }
 
@@ -137,6 +183,7 @@ fn server() -> Server {
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_concurrent_streams(STREAMS_MAX)
+        .http2_max_header_list_size(HEADER_BYTES_MAX)
         // Many canceled statements at once are no attack. With h2's default limit of 20, they ended the connection for
         // all other requests.
         .http2_max_pending_accept_reset_streams(Some(STREAMS_MAX as usize))

@@ -5,15 +5,17 @@ mod access;
 mod data;
 mod folder;
 mod grpc;
+mod handshakes;
 mod ports;
 mod scheduling;
+mod security;
 
 use std::io::Write;
 use std::sync::Arc;
 use std::time::Duration;
 
 use meridian_client::cluster::{Channels, Cluster, MetaClient};
-use meridian_planner::gateway::pg::WaitingRoom;
+use meridian_planner::gateway::pg::{Admission, WaitingRoom};
 use serde_json::json;
 use tokio::sync::RwLock;
 
@@ -61,6 +63,9 @@ struct Node {
 
 /// Runs a node until it is stopped.
 pub fn run(config: Config, json: bool) -> Result<(), Failure> {
+    security::confine();
+    let channels = Channels::with_credentials(security::credentials(&config)?);
+    let admission = config.role.has_access().then(|| security::admission(&config)).transpose()?;
     if config.role.has_data() {
         meridian_datanode::probe_io_uring().map_err(Failure::failed)?;
     }
@@ -75,20 +80,25 @@ pub fn run(config: Config, json: bool) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::failed(format!("could not start: {error}")))?;
-    let result = runtime.block_on(run_until_stopped(config, ports, folder, json));
+    let node = Node::new(config, Addresses::of(&ports)?, folder, channels);
+    let result = runtime.block_on(run_until_stopped(node, ports, admission, json));
     runtime.shutdown_timeout(RUNTIME_END_TIMEOUT);
     result
 }
 
-async fn run_until_stopped(config: Config, ports: Ports, folder: DataFolder, json: bool) -> Result<(), Failure> {
+async fn run_until_stopped(
+    mut node: Node,
+    ports: Ports,
+    admission: Option<Admission>,
+    json: bool,
+) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
-    let mut node = Node::new(config, Addresses::of(&ports)?, folder);
     tracing::info!(version = %Version::current(), role = node.config.role.name(), "starting");
     if json {
         node.announce()?;
     }
     let started = tokio::select! {
-        started = node.start(ports) => started,
+        started = node.start(ports, admission) => started,
         // A stop during the start shuts down the parts that are already running.
         () = stop.next() => return node.drain(stop).await,
     };
@@ -99,6 +109,7 @@ async fn run_until_stopped(config: Config, ports: Ports, folder: DataFolder, jso
     if !json {
         node.greet()?;
     }
+    security::warn_of_risks(&node.config, &node.addresses.cluster);
     tracing::info!("serving");
     let failure = tokio::select! {
         () = stop.next() => None,
@@ -123,7 +134,7 @@ impl Addresses {
 }
 
 impl Node {
-    fn new(config: Config, mut addresses: Addresses, folder: DataFolder) -> Self {
+    fn new(config: Config, mut addresses: Addresses, folder: DataFolder, channels: Channels) -> Self {
         if let Some(advertised) = &config.cluster_advertise {
             addresses.cluster_advertised.clone_from(advertised);
         }
@@ -134,7 +145,7 @@ impl Node {
             config,
             addresses,
             folder,
-            channels: Channels::new(),
+            channels,
             services: Services::default(),
             health: Health::default(),
             sources: Sources::default(),
@@ -145,13 +156,14 @@ impl Node {
     }
 
     /// Starts the roles. The access node's member comes first, since the data node joins through it.
-    async fn start(&mut self, ports: Ports) -> Result<(), Failure> {
+    async fn start(&mut self, ports: Ports, admission: Option<Admission>) -> Result<(), Failure> {
         let local = self.channels.listen_local(&self.addresses.cluster_advertised);
-        self.grpc = Some(Grpc::start(ports.cluster, local, self.services.clone())?);
+        self.grpc = Some(Grpc::start(ports.cluster, local, self.services.clone(), self.channels.credentials())?);
         let meta = MetaClient::new(self.channels.clone(), self.access_addresses());
         let admin = Admin { health: self.health.clone(), meta, sources: self.sources.clone() };
         crate::admin::start(ports.admin, admin)?;
-        let waiting_room = ports.sql.map(|sql| self.open_waiting_room(sql)).transpose()?;
+        let waiting_room =
+            ports.sql.zip(admission).map(|(sql, admission)| self.open_waiting_room(sql, admission)).transpose()?;
 
         if self.config.role.has_access() {
             self.access = Some(Access::start(self).await?);
@@ -168,7 +180,9 @@ impl Node {
         }
         if let (Some(access), Some(waiting_room)) = (&mut self.access, waiting_room) {
             self.health.set(Phase::Starting("SQL to open".to_owned()));
-            access.open_sql(&self.config, cluster, waiting_room, self.folder.temporary_files()?).await?;
+            access
+                .open_sql(&self.config, &self.services, cluster, waiting_room, self.folder.temporary_files()?)
+                .await?;
             access.set_figures(&self.sources);
         }
         self.health.set(Phase::Serving);
@@ -176,11 +190,11 @@ impl Node {
     }
 
     /// Opens the SQL port before the gateway runs. Its clients get the same reason as a probe does.
-    fn open_waiting_room(&self, listener: std::net::TcpListener) -> Result<WaitingRoom, Failure> {
+    fn open_waiting_room(&self, listener: std::net::TcpListener, admission: Admission) -> Result<WaitingRoom, Failure> {
         let listener = tokio::net::TcpListener::from_std(listener)
             .map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
         let health = self.health.clone();
-        Ok(WaitingRoom::open(listener, move || health.reason_not_ready().unwrap_or_default()))
+        Ok(WaitingRoom::open(listener, admission, move || health.reason_not_ready().unwrap_or_default()))
     }
 
     /// Addresses for the meta group's client: this node's own member, and the access nodes to join.
@@ -268,9 +282,10 @@ impl Node {
         let mut text = format!("Meridian {number} runs: {}. Data is in {folder}.\n", self.roles());
         if let Some(address) = &self.addresses.sql {
             let (host, port) = address.rsplit_once(':').unwrap_or((address, "5433"));
+            let who = security::who_may_connect(&self.config);
             text.push_str(&format!(
-                "SQL is open on {address}. Database and superuser `meridian` exist; connections from this machine are \
-                 trusted, all others need a password.\n\n  psql -h {host} -p {port} -U meridian\n\n"
+                "SQL is open on {address}. Database and superuser `meridian` exist; {who}.\n\n  \
+                 psql -h {host} -p {port} -U meridian\n\n"
             ));
         }
         text.push_str("Ctrl-C stops it; the data stays.\n");

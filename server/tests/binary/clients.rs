@@ -1,5 +1,7 @@
 //! Clients that others wrote: psql, and what Python has. What the set-up of README.md installs must be there.
 
+mod tools;
+
 use std::io::Write;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -34,6 +36,21 @@ fn psycopg_does_what_an_application_does() {
 #[test]
 fn drivers_read_the_catalogs_and_use_cursors_and_savepoints() {
     check_script(DRIVERS_SCRIPT);
+}
+
+#[test]
+fn data_frames_and_objects_go_in_and_come_back() {
+    check_script(include_str!("clients/frames_test.py"));
+}
+
+#[test]
+fn telegrafs_steps_create_widen_and_fill_its_tables() {
+    check_script(include_str!("clients/telegraf_test.py"));
+}
+
+#[test]
+fn psql_completes_names_within_a_transaction() {
+    check_script(include_str!("clients/terminal_test.py"));
 }
 
 /// What psql prints for a command, its blanks made one.

@@ -2,6 +2,7 @@
 //! linked once; each test starts its own nodes on ports and folders of its own.
 
 mod admin;
+mod certificates;
 mod changes;
 mod cli;
 mod clients;
@@ -17,6 +18,7 @@ mod dead_node;
 mod demo;
 mod dialect_functions;
 mod dialect_queries;
+mod dialect_table;
 mod dialect_values;
 mod disk;
 mod drops;
@@ -30,12 +32,15 @@ mod limits;
 mod long_texts;
 mod membership;
 mod numerics;
+mod packages;
+mod peers;
 mod plan_cache;
 mod queries;
 mod random_queries;
 mod refusals;
 mod roles;
 mod schema_changes;
+mod security;
 mod sessions;
 mod silence;
 mod slow_readers;

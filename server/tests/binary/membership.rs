@@ -136,7 +136,7 @@ fn a_node_is_removed_by_name_or_id_and_a_wrong_one_is_told_with_a_suggestion() {
     assert_eq!(meridian(&["node", "remove"]).code, Some(2));
 
     let id = node_id(&cluster, "dn1");
-    assert_eq!(remove(&id.to_string()).stdout, format!("node {id} is no longer part of the cluster\n"));
+    assert!(remove(&id.to_string()).stdout.ends_with(&format!("\nnode {id} is no longer part of the cluster\n")));
     assert_eq!(remove("dn2").code, Some(0));
     for node in &mut cluster.data {
         assert_eq!(node.wait_end().code(), Some(1));

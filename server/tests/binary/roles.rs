@@ -4,7 +4,7 @@ use std::process::Command;
 
 use tokio_postgres::Config;
 
-use crate::common::{Node, Output, Postgres, Sql, run, sqlstate_of};
+use crate::common::{Node, Output, Postgres, Sql, assert_refused, run, sqlstate_of};
 
 /// Statements as one role after the other. What each comes to must be what PostgreSQL says.
 const SCENARIO: &[&str] = &[
@@ -41,6 +41,7 @@ const SCENARIO: &[&str] = &[
     "GRANT ALL ON SCHEMA public TO app",
     "GRANT INSERT, SELECT ON d TO app",
     "SET ROLE app",
+    "RESET ALL",
     "SELECT current_user, session_user",
     "CREATE TABLE mine (a int)",
     "INSERT INTO mine VALUES (1)",
@@ -124,11 +125,6 @@ fn psql(node: &Node, user: &str, password: &str, options: &str) -> Output {
     psql.arg(format!("host=127.0.0.1 port={port} user={user} dbname=meridian connect_timeout=10 {options}"));
     psql.args(["-XAtw", "-c", "SELECT current_user"]).env("PGPASSWORD", password);
     run(psql)
-}
-
-#[track_caller]
-fn assert_refused(output: &Output, message: &str) {
-    assert!(output.code == Some(2) && output.stderr.contains(message), "{output:?}");
 }
 
 /// A certificate for 127.0.0.1 that signs itself.

@@ -16,7 +16,7 @@ use super::relations::schemas as all_schemas;
 use super::types::{type_name, type_row};
 use super::values::Value;
 use super::views::view_query;
-use super::{constraints, sequences};
+use super::{constraints, sequences, signals};
 use crate::error::SqlError;
 use crate::exec::access::role_name;
 use crate::exec::catalog::StatementCatalog;
@@ -26,6 +26,9 @@ use crate::sql::identifiers::Objects;
 
 /// The catalog function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
+    if let Some(function) = signals::find(name, catalog, environment) {
+        return Some(function);
+    }
     let function = FUNCTIONS.iter().chain(PRIVILEGES).find(|function| function.name == name)?;
     let objects = StatementObjects::new(catalog.clone());
     Some(Arc::new(of_statement(function, Context { objects, environment: Arc::clone(environment) })))
@@ -145,6 +148,23 @@ static FUNCTIONS: &[Function] = &[
         let oid = object(context, arguments, 0, CatalogType::Regclass)?;
         Ok(oid.and_then(|oid| context.objects.relation(oid)).map(|relation| relation.is_table()).into())
     }),
+    // Certificates and access rules are read again whenever they have changed, so only the privilege is left to check.
+    strict("pg_reload_conf", &[], 0, GivesFlag, |context, _| {
+        let denied = || SqlError::new("42501", "permission denied for function pg_reload_conf");
+        context.objects.catalog.actor.is_superuser.then_some(true.into()).ok_or_else(denied)
+    }),
+    strict("inet_server_addr", &[], 0, GivesText, |context, _| {
+        Ok(context.environment.settings().text("listen_addresses").into())
+    }),
+    strict("inet_server_port", &[], 0, Integer, |context, _| {
+        Ok(i32::try_from(context.environment.settings().number("port")).ok().into())
+    }),
+    strict("inet_client_addr", &[], 0, GivesText, |context, _| {
+        Ok(client_address(context).map(|address| address.ip().to_canonical().to_string()).into())
+    }),
+    strict("inet_client_port", &[], 0, Integer, |context, _| {
+        Ok(client_address(context).map(|address| i32::from(address.port())).into())
+    }),
     strict("acldefault", &[Text, Number], 2, Texts, default_privileges),
     strict("pg_my_temp_schema", &[], 0, Of(CatalogType::Oid), |_, _| Ok(0.into())),
     strict("pg_is_other_temp_schema", &[Number], 1, GivesFlag, |_, _| Ok(false.into())),
@@ -172,6 +192,11 @@ static FUNCTIONS: &[Function] = &[
         found(context, arguments, CatalogType::Regrole)
     }),
 ];
+
+fn client_address(context: &Context) -> Option<std::net::SocketAddr> {
+    let clients = context.objects.catalog.activity.clients();
+    clients.iter().find(|(pid, _)| *pid == context.environment.pid)?.1.address
+}
 
 const UTF8: i64 = 6;
 

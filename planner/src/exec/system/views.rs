@@ -1,16 +1,11 @@
 //! Rows of the views in `pg_catalog`.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
 use meridian_proto::object::ObjectKind;
-use meridian_proto::role::DATABASE_OID;
 
 use super::catalogs::{EXTENSION, EXTENSION_VERSION};
 use super::relations::{RelationKind, RelationRow, built_in, of_statement};
 use super::values::{Named, Value};
-use crate::activity::Client;
 use crate::exec::catalog::StatementCatalog;
-use crate::settings::Settings;
 use crate::settings::listing::Listed;
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
@@ -23,7 +18,6 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "pg_stat_user_tables" | "pg_statio_user_tables" => {
             of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
         }
-        "pg_stat_activity" => catalog.activity.clients().iter().map(|client| activity(catalog, client)).collect(),
         "pg_settings" => catalog.settings().listed().into_iter().map(setting).collect(),
         "pg_available_extensions" => vec![vec![
             ("name", EXTENSION.into()),
@@ -68,33 +62,6 @@ fn counted(table: &RelationRow) -> Named {
         ("schemaname", table.schema.as_str().into()),
         ("relname", table.name.as_str().into()),
     ]
-}
-
-fn activity(catalog: &StatementCatalog, (pid, client): &(i32, Arc<Client>)) -> Named {
-    let doing = client.doing();
-    let time = |us: i64| if us == 0 { Value::Null } else { Value::Time(us) };
-    let application = lock(&client.settings).text("application_name").to_owned();
-    vec![
-        ("datid", DATABASE_OID.into()),
-        ("datname", catalog.database.as_str().into()),
-        ("pid", (*pid).into()),
-        ("usesysid", catalog.view.role_by_name(&client.user).map(|role| role.id.0).into()),
-        ("usename", client.user.as_str().into()),
-        ("application_name", application.into()),
-        ("client_addr", client.address.map(|address| address.ip().to_string()).into()),
-        ("client_port", client.address.map(|address| i32::from(address.port())).into()),
-        ("backend_start", time(client.connected_us)),
-        ("xact_start", doing.transaction_us.map_or(Value::Null, time)),
-        ("query_start", time(doing.query_us)),
-        ("state_change", time(doing.changed_us)),
-        ("state", Some(doing.state).filter(|state| !state.is_empty()).into()),
-        ("query", doing.query.into()),
-        ("backend_type", "client backend".into()),
-    ]
-}
-
-fn lock(settings: &Mutex<Settings>) -> MutexGuard<'_, Settings> {
-    settings.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 fn setting(setting: Listed) -> Named {

@@ -2,11 +2,9 @@
 //! first rule that fits a connection decides.
 
 use std::net::IpAddr;
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
+use std::path::{Path, PathBuf};
 
-use tracing::warn;
+use meridian_client::cluster::reloaded::Reloaded;
 
 /// Without a file: everybody on the same machine is trusted, all others need a password.
 const DEFAULT: &str = "\
@@ -14,12 +12,27 @@ host all all 127.0.0.0/8 trust
 host all all ::1/128 trust
 host all all all scram-sha-256
 ";
+/// Without a file, on a node with certificates.
+const SECURE: &str = "hostssl all all all cert-or-password";
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Method {
     Trust,
     Password,
     Reject,
+    /// The rule wants a certificate that the client has not shown.
+    Uncertified,
+}
+
+/// The part that a client's certificate has in a rule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Certificate {
+    Ignored,
+    /// The user's certificate replaces the password.
+    Suffices,
+    /// A certificate is needed, whichever role it names.
+    OfAnybody,
+    OfUser,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,6 +43,7 @@ struct Rule {
     users: Vec<String>,
     network: Network,
     method: Method,
+    certificate: Certificate,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,61 +58,36 @@ enum Network {
 pub struct Visitor<'a> {
     pub address: IpAddr,
     pub is_encrypted: bool,
+    /// The role that the client's verified certificate names.
+    pub certified: Option<&'a str>,
     pub database: &'a str,
     pub user: &'a str,
 }
 
 /// Rules from a file that may be edited while the server runs, or the default ones.
 #[derive(Debug)]
-pub struct AccessRules {
-    file: Option<PathBuf>,
-    loaded: Mutex<(Option<SystemTime>, Arc<Vec<Rule>>)>,
-}
+pub struct AccessRules(Reloaded<Vec<Rule>>);
 
 impl AccessRules {
+    /// `trusts_loopback` chooses the rules if there is no file.
+    ///
     /// # Errors
     /// The file cannot be read, or a line of it.
-    pub fn load(file: Option<PathBuf>) -> Result<Self, String> {
-        let loaded = match &file {
-            Some(file) => read(file)?,
-            None => (None, Arc::new(parse(DEFAULT)?)),
-        };
-        Ok(Self { file, loaded: Mutex::new(loaded) })
+    pub fn load(file: Option<PathBuf>, trusts_loopback: bool) -> Result<Self, String> {
+        let default = if trusts_loopback { DEFAULT } else { SECURE };
+        Reloaded::open(file.iter().cloned().collect(), move || file.as_deref().map_or_else(|| parse(default), read))
+            .map(Self)
     }
 
     /// `None`: no rule fits. `is_member` tells whether the user belongs to a group.
     pub fn method(&self, visitor: Visitor, is_member: impl Fn(&str) -> bool) -> Option<Method> {
-        let rules = self.current();
-        rules.iter().find(|rule| rule.fits(visitor, &is_member)).map(|rule| rule.method)
-    }
-
-    /// A changed file is read again. If it has a mistake, the old rules stay in force.
-    fn current(&self) -> Arc<Vec<Rule>> {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        if let Some(file) = &self.file
-            && changed(file) != loaded.0
-        {
-            match read(file) {
-                Ok(new) => *loaded = new,
-                Err(error) => {
-                    warn!(%error, "the changed rules are not used");
-                    loaded.0 = changed(file);
-                }
-            }
-        }
-        Arc::clone(&loaded.1)
+        self.0.current().iter().find(|rule| rule.fits(visitor, &is_member)).map(|rule| rule.method_for(visitor))
     }
 }
 
-fn changed(file: &PathBuf) -> Option<SystemTime> {
-    std::fs::metadata(file).ok()?.modified().ok()
-}
-
-fn read(file: &PathBuf) -> Result<(Option<SystemTime>, Arc<Vec<Rule>>), String> {
-    let changed = changed(file);
+fn read(file: &Path) -> Result<Vec<Rule>, String> {
     let text = std::fs::read_to_string(file).map_err(|error| format!("cannot read {}: {error}", file.display()))?;
-    let rules = parse(&text).map_err(|error| format!("{}: {error}", file.display()))?;
-    Ok((changed, Arc::new(rules)))
+    parse(&text).map_err(|error| format!("{}: {error}", file.display()))
 }
 
 fn parse(text: &str) -> Result<Vec<Rule>, String> {
@@ -115,10 +104,10 @@ fn parse(text: &str) -> Result<Vec<Rule>, String> {
 /// `None` for a connection type that does not exist here.
 fn rule(words: &[&str]) -> Result<Option<Rule>, String> {
     let tls = match words[0] {
-        "host" => None,
+        "host" | "hostnogssenc" => None,
         "hostssl" => Some(true),
         "hostnossl" => Some(false),
-        "local" | "hostgssenc" | "hostnogssenc" => return Ok(None),
+        "local" | "hostgssenc" => return Ok(None),
         other => return Err(format!("unknown connection type \"{other}\"")),
     };
     let [databases, users, address, rest @ ..] = &words[1..] else {
@@ -129,15 +118,31 @@ fn rule(words: &[&str]) -> Result<Option<Rule>, String> {
         [mask, rest @ ..] if mask.parse::<IpAddr>().is_ok() => (masked(address, mask)?, rest),
         _ => (network(address)?, rest),
     };
-    let method = match rest.first() {
-        Some(&"trust") => Method::Trust,
-        Some(&"scram-sha-256" | &"md5") => Method::Password,
-        Some(&"reject") => Method::Reject,
-        Some(other) => return Err(format!("method \"{other}\" is not supported; trust, scram-sha-256 and reject are")),
-        None => return Err("the method is missing".to_owned()),
-    };
+    let (method, certificate) = proof(rest)?;
     let names = |list: &str| list.split(',').map(|name| name.trim_matches('"').to_owned()).collect();
-    Ok(Some(Rule { tls, databases: names(databases), users: names(users), network, method }))
+    Ok(Some(Rule { tls, databases: names(databases), users: names(users), network, method, certificate }))
+}
+
+/// Reads the method and its options. An unknown option is an error, since it may have been meant as a restriction.
+fn proof(words: &[&str]) -> Result<(Method, Certificate), String> {
+    let (method, options) = words.split_first().ok_or("the method is missing")?;
+    let (method, certificate) = match *method {
+        "trust" => (Method::Trust, Certificate::Ignored),
+        "scram-sha-256" | "md5" => (Method::Password, Certificate::Ignored),
+        "cert" => (Method::Trust, Certificate::OfUser),
+        "cert-or-password" => (Method::Password, Certificate::Suffices),
+        "reject" => (Method::Reject, Certificate::Ignored),
+        other => {
+            let known = "trust, scram-sha-256, cert, cert-or-password and reject";
+            return Err(format!("method \"{other}\" is not supported; {known} are"));
+        }
+    };
+    match (options, certificate) {
+        ([], _) => Ok((method, certificate)),
+        (["clientcert=verify-full"], Certificate::Ignored | Certificate::OfUser) => Ok((method, Certificate::OfUser)),
+        (["clientcert=verify-ca"], Certificate::Ignored) => Ok((method, Certificate::OfAnybody)),
+        _ => Err(format!("option \"{}\" is not supported with this method", options.join(" "))),
+    }
 }
 
 fn network(text: &str) -> Result<Network, String> {
@@ -161,6 +166,16 @@ fn masked(address: &str, mask: &str) -> Result<Network, String> {
 }
 
 impl Rule {
+    fn method_for(&self, visitor: Visitor) -> Method {
+        let is_users = visitor.certified == Some(visitor.user);
+        match self.certificate {
+            Certificate::Suffices if is_users => Method::Trust,
+            Certificate::OfUser if !is_users => Method::Uncertified,
+            Certificate::OfAnybody if visitor.certified.is_none() => Method::Uncertified,
+            _ => self.method,
+        }
+    }
+
     fn fits(&self, visitor: Visitor, is_member: &impl Fn(&str) -> bool) -> bool {
         let is_database = |name: &String| match name.as_str() {
             "all" => true,
@@ -198,9 +213,10 @@ impl Network {
 mod tests {
     use super::*;
 
-    fn method(rules: &str, address: &str, user: &str, is_encrypted: bool) -> Option<Method> {
-        let rules = AccessRules { file: None, loaded: Mutex::new((None, Arc::new(parse(rules).unwrap()))) };
-        let visitor = Visitor { address: address.parse().unwrap(), is_encrypted, database: "meridian", user };
+    fn method(rules: &'static str, address: &str, user: &str, is_encrypted: bool) -> Option<Method> {
+        let rules = AccessRules(Reloaded::open(Vec::new(), move || parse(rules)).unwrap());
+        let visitor =
+            Visitor { address: address.parse().unwrap(), is_encrypted, certified: None, database: "meridian", user };
         rules.method(visitor, |group| group == "staff" && user == "ann")
     }
 
@@ -228,6 +244,7 @@ mod tests {
         assert!(wrong("host all all 10.0.0.0 trust").contains("is no address"));
         assert!(wrong("host all all 10.0.0.0/33 trust").contains("is no address"));
         assert!(wrong("hosts all all all trust").contains("unknown connection type"));
+        assert!(wrong("hostssl all all all cert map=staff").contains("option \"map=staff\""));
         assert!(wrong("host all").contains("a rule has"));
     }
 }

@@ -3,48 +3,87 @@
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use std::time::Duration;
 
-use meridian_client::cluster::CatalogView;
-use meridian_proto::role::{Privileges, Role};
-use tracing::info;
+use meridian_client::cluster::{CatalogView, Cluster};
+use meridian_proto::role::{BOOTSTRAP_NAME, Privileges, Role};
+use tokio::time::Instant;
+use tracing::{debug, info};
 
-use super::Door;
 use super::access_rules::{AccessRules, Method, Visitor};
 use super::failure::Ended;
-use super::sasl;
-use super::tls::Identity;
+use super::throttle::Throttle;
+use super::tls::{Identity, Tls};
 use super::wire::Wire;
+use super::{Door, sasl};
+use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::access::{Actor, role_id};
 use crate::password::Verifier;
-use crate::session::meta_deadline;
 use crate::sql::functions::session::clock_us;
 
 /// The only database.
 const DATABASE: &str = "meridian";
+/// Longest wait for the newest roles. Without a quorum, clients come in by the known ones and hear what is wrong.
+const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// What a gateway asks of clients before it lets them in.
+#[derive(Clone, Debug)]
+pub struct AdmissionOptions {
+    /// PEM files of the server.
+    pub certificate: Option<PathBuf>,
+    pub key: Option<PathBuf>,
+    /// PEM file with the authorities of clients' certificates.
+    pub client_authority: Option<PathBuf>,
+    /// File in the form of `pg_hba.conf`.
+    pub rules: Option<PathBuf>,
+    /// Whether clients on this machine come in without proof if there is no file of rules.
+    pub trusts_loopback: bool,
+    pub login_timeout: Duration,
+    pub logins_per_address: usize,
+}
+
+impl Default for AdmissionOptions {
+    fn default() -> Self {
+        Self {
+            certificate: None,
+            key: None,
+            client_authority: None,
+            rules: None,
+            trusts_loopback: true,
+            login_timeout: Duration::from_secs(60),
+            logins_per_address: usize::MAX,
+        }
+    }
+}
+
+/// The checks of a gateway before it lets a client in.
 #[derive(Debug)]
 pub struct Admission {
     /// `None`: TLS is not offered.
     pub(super) identity: Option<Identity>,
+    pub(super) login_timeout: Duration,
+    pub(super) throttle: Throttle,
     rules: AccessRules,
-    /// Makes up salts for roles that do not exist.
+    /// Source of salts for roles that do not exist.
     secret: [u8; 32],
 }
 
 impl Admission {
-    /// `certificate` and `key` are PEM files, `rules` is a file in the form of `pg_hba.conf`.
-    ///
     /// # Errors
     /// What is wrong with one of the files.
-    pub fn load(certificate: Option<PathBuf>, key: Option<PathBuf>, rules: Option<PathBuf>) -> Result<Self, String> {
-        let identity = match (certificate, key) {
-            (Some(certificate), Some(key)) => Some(Identity::load(certificate, key)?),
-            (None, None) => None,
-            _ => return Err("a certificate needs its key, and a key its certificate".to_owned()),
+    pub fn load(options: AdmissionOptions) -> Result<Self, String> {
+        let identity = match (options.certificate, options.key, options.client_authority) {
+            (Some(certificate), Some(key), authority) => Some(Identity::load(certificate, key, authority)?),
+            (None, None, None) => None,
+            _ => return Err("TLS needs both `sql.certificate` and `sql.key`".to_owned()),
         };
-        Ok(Self { identity, rules: AccessRules::load(rules)?, secret: rand::random() })
+        Ok(Self {
+            identity,
+            login_timeout: options.login_timeout,
+            throttle: Throttle::new(options.logins_per_address),
+            rules: AccessRules::load(options.rules, options.trusts_loopback)?,
+            secret: rand::random(),
+        })
     }
 }
 
@@ -56,52 +95,96 @@ pub async fn authorize(
     user: &str,
     database: &str,
 ) -> Result<Arc<Role>, Ended> {
-    let mut view = door.context.cluster.catalog.current();
-    if view.role_by_name(user).is_none() {
-        // Another access node may have created it a moment ago.
-        view = newest(door).await.map_err(Ended::Fatal)?;
-    }
-    let role = view.role_by_name(user);
-    let actor = role.as_ref().map(|role| Actor::of_role(&view, role));
-    let address = peer.ip().to_canonical();
-    let is_encrypted = wire.tls().is_some();
-    let visitor = Visitor { address, is_encrypted, database, user };
-    let is_member = |group: &str| {
-        let group = role_id(&view, group).ok();
-        group.zip(actor.as_ref()).is_some_and(|(group, actor)| actor.is_member(group))
+    let (address, certified) = (peer.ip().to_canonical(), wire.tls().and_then(Tls::certified_role));
+    let visitor =
+        Visitor { address, is_encrypted: wire.tls().is_some(), certified: certified.as_deref(), database, user };
+    let login = Login::begin(&door.admission, &door.context, visitor).await;
+    let is_proven = match login.verifier() {
+        Some(verifier) => sasl::login(wire, verifier, door.admission.throttle.pace(address)).await?,
+        None => false,
     };
-    match door.admission.rules.method(visitor, is_member) {
-        Some(Method::Trust) => {}
-        Some(Method::Password) => {
-            let verifier = role.as_ref().and_then(|role| valid_verifier(role));
-            let is_known = verifier.is_some();
-            let verifier = verifier.unwrap_or_else(|| Verifier::of_nobody(user, &door.admission.secret));
-            if !sasl::login(wire, verifier).await? || !is_known {
-                let reason = if is_known { "wrong password" } else { "no such role, or it has no valid password" };
-                info!(%address, user, reason, "a login failed");
-                let message = format!("password authentication failed for user \"{user}\"");
-                return Err(Ended::Fatal(SqlError::new("28P01", message)));
-            }
-        }
-        refused => {
-            let encryption = if is_encrypted { "SSL encryption" } else { "no encryption" };
-            let why = if refused.is_some() { "pg_hba.conf rejects connection" } else { "no pg_hba.conf entry" };
-            let message =
-                format!("{why} for host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
-            return Err(Ended::Fatal(SqlError::new("28000", message)));
-        }
-    }
-    let (Some(role), Some(actor)) = (role, actor) else {
-        return Err(Ended::Fatal(SqlError::new("28000", format!("role \"{user}\" does not exist"))));
-    };
-    check_limits(door, &view, &role, &actor, database).map_err(Ended::Fatal)?;
-    Ok(role)
+    login.finish(is_proven).map_err(Ended::Fatal)
 }
 
-async fn newest(door: &Door) -> Result<Arc<CatalogView>, SqlError> {
-    let cluster = &door.context.cluster;
-    let (_, version) = cluster.meta.timestamp(meta_deadline()).await?;
-    Ok(cluster.catalog.wait_for(version, meta_deadline()).await?)
+/// A login at any door, between the choice of its rule and the check of its password.
+pub(crate) struct Login<'a> {
+    admission: &'a Admission,
+    context: &'a GatewayContext,
+    visitor: Visitor<'a>,
+    view: Arc<CatalogView>,
+    role: Option<Arc<Role>>,
+    method: Option<Method>,
+}
+
+impl<'a> Login<'a> {
+    pub(crate) async fn begin(admission: &'a Admission, context: &'a GatewayContext, visitor: Visitor<'a>) -> Self {
+        let view = newest(&context.cluster).await;
+        let role = view.role_by_name(visitor.user);
+        let is_member = |group: &str| {
+            let both = role_id(&view, group).ok().zip(role.as_ref());
+            both.is_some_and(|(group, role)| Actor::of_role(&view, role).was_granted(group))
+        };
+        let method = admission.rules.method(visitor, is_member);
+        Self { admission, context, visitor, view, role, method }
+    }
+
+    /// The verifier for the client's password; `None` if the rule wants no password.
+    pub(crate) fn verifier(&self) -> Option<Verifier> {
+        (self.method == Some(Method::Password)).then(|| {
+            // A real salt is the same on every node and after a restart, so a made-up one comes from a lasting secret.
+            let lasting = self.view.role_by_name(BOOTSTRAP_NAME).and_then(|role| role.verifier.clone());
+            let secret = lasting.as_ref().map_or(&self.admission.secret[..], String::as_bytes);
+            let made_up = Verifier::of_nobody(self.visitor.user, secret);
+            self.role.as_deref().and_then(valid_verifier).unwrap_or(made_up)
+        })
+    }
+
+    /// Decides, and writes the audit log. `is_proven` tells whether the password fits the verifier.
+    pub(crate) fn finish(self, is_proven: bool) -> Result<Arc<Role>, SqlError> {
+        let Visitor { address, is_encrypted, certified, user, .. } = self.visitor;
+        let decided = self.check_proof(is_proven).and_then(|()| self.check_role());
+        match &decided {
+            Err(error) => info!(target: "audit", %address, user, reason = error.message, "login refused"),
+            // The terminal of an embedded database would fill with these.
+            Ok(_) if !is_proven && !is_encrypted && address.is_loopback() => {
+                debug!(target: "audit", %address, user, "login")
+            }
+            Ok(_) => info!(target: "audit", %address, user, is_encrypted, certified, "login"),
+        }
+        decided
+    }
+
+    fn check_proof(&self, is_proven: bool) -> Result<(), SqlError> {
+        let Visitor { address, is_encrypted, database, user, .. } = self.visitor;
+        let why = match self.method {
+            Some(Method::Trust) => return Ok(()),
+            Some(Method::Password) if is_proven && self.role.as_deref().and_then(valid_verifier).is_some() => {
+                return Ok(());
+            }
+            Some(Method::Password) => {
+                self.admission.throttle.note_failure(address, Instant::now());
+                return Err(SqlError::new("28P01", format!("password authentication failed for user \"{user}\"")));
+            }
+            Some(Method::Uncertified) => "certificate authentication failed",
+            Some(Method::Reject) => "pg_hba.conf rejects connection",
+            None => "no pg_hba.conf entry",
+        };
+        let encryption = if is_encrypted { "SSL encryption" } else { "no encryption" };
+        let message = format!("{why} for host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
+        Err(SqlError::new("28000", message))
+    }
+
+    fn check_role(&self) -> Result<Arc<Role>, SqlError> {
+        let missing = || SqlError::new("28000", format!("role \"{}\" does not exist", self.visitor.user));
+        let role = self.role.clone().ok_or_else(missing)?;
+        check_limits(self.context, &self.view, &role, self.visitor.database)?;
+        Ok(role)
+    }
+}
+
+/// The catalog with roles that another access node has changed a moment ago.
+async fn newest(cluster: &Cluster) -> Arc<CatalogView> {
+    cluster.confirmed_view(Instant::now() + CONFIRM_TIMEOUT).await.unwrap_or_else(|_| cluster.catalog.current())
 }
 
 fn valid_verifier(role: &Role) -> Option<Verifier> {
@@ -109,7 +192,7 @@ fn valid_verifier(role: &Role) -> Option<Verifier> {
     role.verifier.as_deref().filter(|_| is_valid).and_then(Verifier::parse)
 }
 
-fn check_limits(door: &Door, view: &CatalogView, role: &Role, actor: &Actor, database: &str) -> Result<(), SqlError> {
+fn check_limits(context: &GatewayContext, view: &CatalogView, role: &Role, database: &str) -> Result<(), SqlError> {
     let name = &role.name;
     if !role.can_login {
         return Err(SqlError::new("28000", format!("role \"{name}\" is not permitted to log in")));
@@ -118,14 +201,14 @@ fn check_limits(door: &Door, view: &CatalogView, role: &Role, actor: &Actor, dat
         return Err(SqlError::new("3D000", format!("database \"{database}\" does not exist")));
     }
     let access = view.access(meridian_proto::role::DATABASE_OID);
-    let (held, _) = actor.privileges(&access, meridian_proto::role::ObjectClass::Database);
+    let (held, _) = Actor::of_role(view, role).privileges(&access, meridian_proto::role::ObjectClass::Database);
     if !held.has(Privileges::CONNECT) {
         let detail = "User does not have CONNECT privilege.";
         return Err(
             SqlError::new("42501", format!("permission denied for database \"{database}\"")).with_detail(detail)
         );
     }
-    let open = || door.context.activity.clients().iter().filter(|(_, client)| client.user == *name).count();
+    let open = || context.activity.clients().iter().filter(|(_, client)| client.user == *name).count();
     if role.connections_max.is_some_and(|max| open() >= max as usize) && !role.is_superuser {
         return Err(SqlError::new("53300", format!("too many connections for role \"{name}\"")));
     }

@@ -3,6 +3,7 @@
 use std::collections::{HashMap, HashSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -20,6 +21,9 @@ use super::{Door, backend};
 use crate::error::SqlError;
 use crate::session::{Session, TransactionStatus};
 
+/// Time for a terminated session to end by itself. It cannot while its client does not read.
+const TERMINATION_GRACE: Duration = Duration::from_secs(5);
+
 pub struct Connection<'a> {
     pub(super) door: &'a Arc<Door>,
     pub(super) wire: &'a mut Wire,
@@ -27,8 +31,8 @@ pub struct Connection<'a> {
     pub(super) registered: Registered,
     /// The unnamed prepared statement. Named ones are stored in the session, where SQL's EXECUTE finds them, too.
     pub(super) unnamed: Option<Saved>,
-    /// Parameter types that the client declared for named statements.
-    pub(super) declared: HashMap<String, Vec<u32>>,
+    /// Declared parameter types and shown texts of named statements.
+    pub(super) declared: HashMap<String, (Vec<u32>, Arc<str>)>,
     /// Names of prepared statements with an empty text, which the session does not store.
     pub(super) empty: HashSet<String>,
     pub(super) portals: HashMap<String, Portal>,
@@ -70,7 +74,11 @@ pub async fn serve(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
         keepalive,
     };
     connection.wire.set_encoding(connection.session.client_encoding());
-    let ended = connection.run().await;
+    let terminated = connection.registered.slot.terminated.clone();
+    let ended = tokio::select! {
+        ended = connection.run() => ended,
+        () = async { terminated.cancelled().await; tokio::time::sleep(TERMINATION_GRACE).await } => Ended::Closed,
+    };
     let Connection { session, portals, .. } = connection;
     // The streams of portals belong to the transaction that closing the session aborts.
     drop(portals);
@@ -103,6 +111,7 @@ impl Connection<'_> {
             let frame = tokio::select! {
                 // Requests that have already arrived are answered first, even during a shutdown.
                 biased;
+                () = self.registered.slot.terminated.cancelled() => return Ended::Fatal(shutting_down()),
                 frame = self.wire.next_frame() => frame,
                 () = self.door.closing.cancelled() => return Ended::Fatal(shutting_down()),
                 error = idle::passed(idle) => return Ended::Fatal(error),

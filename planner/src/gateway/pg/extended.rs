@@ -4,6 +4,8 @@
 //! All messages up to a Sync are one transaction, unless BEGIN has opened one. The first Execute begins an implicit
 //! transaction. If a Sync follows directly, the statement is alone: it commits by itself, which needs fewer steps.
 
+use std::sync::Arc;
+
 use std::mem;
 
 use bytes::Bytes;
@@ -20,6 +22,7 @@ use super::parameters::{declared_type, read_parameter};
 use super::recode::is_text;
 use super::rows::{RowSource, resolve_formats};
 use super::{copy_in, copy_out};
+use crate::activity::shown_part;
 use crate::error::SqlError;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::session::{Prepared, TransactionStatus};
@@ -32,10 +35,13 @@ pub struct Saved {
     prepared: Option<Prepared>,
     /// Parameter types that the client declared; 0 for undeclared ones.
     oids: Vec<u32>,
+    /// Text for `pg_stat_activity`.
+    shown: Arc<str>,
 }
 
 /// A statement with its parameters, and the state of its execution.
 pub struct Portal {
+    shown: Arc<str>,
     prepared: Option<Prepared>,
     /// Format codes of the result's columns.
     formats: Vec<i16>,
@@ -77,7 +83,7 @@ impl Connection<'_> {
         };
         let oids = with_catalog_types(oids, prepared.as_ref());
         self.keep(&name, held);
-        self.save(name, Saved { prepared, oids })?;
+        self.save(name, Saved { prepared, oids, shown: shown_part(sql).into() })?;
         backend::parse_complete(self.wire.output());
         Ok(())
     }
@@ -98,7 +104,7 @@ impl Connection<'_> {
         match saved.prepared {
             Some(prepared) => {
                 self.session.save_prepared(&name, prepared)?;
-                self.declared.insert(name, saved.oids);
+                self.declared.insert(name, (saved.oids, saved.shown));
             }
             None => {
                 self.empty.insert(name);
@@ -113,10 +119,11 @@ impl Connection<'_> {
             return self.unnamed.clone().ok_or_else(missing);
         }
         if self.empty.contains(name) {
-            return Ok(Saved { prepared: None, oids: Vec::new() });
+            return Ok(Saved { prepared: None, oids: Vec::new(), shown: Arc::default() });
         }
         let prepared = self.session.find_prepared(name)?;
-        Ok(Saved { prepared: Some(prepared), oids: self.declared.get(name).cloned().unwrap_or_default() })
+        let (oids, shown) = self.declared.get(name).cloned().unwrap_or_default();
+        Ok(Saved { prepared: Some(prepared), oids, shown })
     }
 
     pub(super) fn bind(&mut self, bind: Bind, held: Held) -> Result<(), Failure> {
@@ -129,6 +136,7 @@ impl Connection<'_> {
             result_formats(&bind.result_formats, columns.len())?;
         }
         let portal = Portal {
+            shown: saved.shown,
             prepared: saved.prepared,
             formats: bind.result_formats,
             token: CancellationToken::new(),
@@ -232,6 +240,7 @@ impl Connection<'_> {
                 Some(prepared) => {
                     let running = self.start(portal.token.clone());
                     let formats = &portal.formats;
+                    self.session.begin_statement(Some(&portal.shown));
                     portal.state = self.execute_first(&running, &prepared, values, formats, rows_max).await?;
                 }
             },
@@ -264,7 +273,6 @@ impl Connection<'_> {
         rows_max: u64,
     ) -> Result<PortalState, Failure> {
         self.door.counters.statements.add(1);
-        self.session.begin_statement(None);
         if self.implicit || !self.wire.next_is_sync() {
             self.session.begin_implicit().await;
             self.implicit = true;

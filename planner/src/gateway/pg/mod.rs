@@ -28,6 +28,7 @@ mod rows;
 mod sasl;
 mod simple;
 mod startup;
+mod throttle;
 mod tls;
 mod waiting_room;
 mod wire;
@@ -44,7 +45,7 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
-pub use self::admission::Admission;
+pub use self::admission::{Admission, AdmissionOptions};
 use self::budget::Budget;
 use self::cancel::{Cause, Registry};
 use self::failure::Ended;

@@ -16,8 +16,12 @@ const BOUND: &str = "SCRAM-SHA-256-PLUS";
 /// Longest message of a client that is not logged in.
 const MESSAGE_BYTES_MAX: usize = 10_000;
 
-/// Answers whether the client knows the password.
-pub async fn login(wire: &mut Wire, verifier: Verifier) -> Result<bool, Ended> {
+/// Answers whether the client knows the password. The proof is checked when its `turn` has come.
+pub async fn login(
+    wire: &mut Wire,
+    verifier: Verifier,
+    turn: impl Future<Output = Result<(), SqlError>>,
+) -> Result<bool, Ended> {
     let binding = wire.tls().map(|tls| tls.binding().to_vec());
     let mut mechanisms = vec![PLAIN.to_owned()];
     if binding.is_some() {
@@ -35,6 +39,7 @@ pub async fn login(wire: &mut Wire, verifier: Verifier) -> Result<bool, Ended> {
     let server_first = Bytes::copy_from_slice(exchange.server_first().as_bytes());
     backend::authentication(wire.output(), Authentication::SASLContinue(server_first));
     let message = answer(wire).await?;
+    turn.await.map_err(Ended::Fatal)?;
     let proof = utf8(&message).map_err(Ended::Fatal)?;
     let Some(answer) = exchange.finish(proof).map_err(Ended::Fatal)? else { return Ok(false) };
     backend::authentication(wire.output(), Authentication::SASLFinal(answer.into()));

@@ -3,10 +3,10 @@
 
 use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
 
 use bytes::BufMut;
 use meridian_proto::role::Role;
+use meridian_proto::wire::SignalSessionRequest;
 use tokio::time::timeout;
 use tracing::debug;
 
@@ -14,14 +14,12 @@ use super::admission::authorize;
 use super::cancel::{CANCEL_REQUEST, Registered};
 use super::failure::{Ended, violation};
 use super::frontend::utf8;
-use super::tls::Identity;
+use super::tls::{Identity, Tls};
 use super::wire::Wire;
 use super::{Door, backend};
 use crate::error::SqlError;
 use crate::session::Session;
 
-/// Maximum duration of the start-up, as PostgreSQL's `authentication_timeout`.
-const STARTUP_MAX: Duration = Duration::from_secs(60);
 /// Maximum size of a start-up packet: PostgreSQL's `MAX_STARTUP_PACKET_LENGTH`.
 const PACKET_BYTES_MAX: usize = 10_000;
 const SSL_REQUEST: u32 = 80_877_103;
@@ -40,7 +38,8 @@ pub struct Admitted {
 
 /// Performs the start-up. Returns `None` for a cancel request, which is handled here.
 pub async fn admit(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<Admitted>, Ended> {
-    let talk = timeout(STARTUP_MAX, talk(door, wire, peer));
+    let _pending = door.admission.throttle.enter(peer.ip().to_canonical()).map_err(Ended::Fatal)?;
+    let talk = timeout(door.admission.login_timeout, talk(door, wire, peer));
     let (startup, role) = tokio::select! {
         () = door.closing.cancelled() => return Err(Ended::Fatal(going_down())),
         talked = talk => match talked.map_err(|_| Ended::Closed)?? {
@@ -55,16 +54,24 @@ pub async fn admit(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
 async fn talk(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Result<Option<(Startup, Arc<Role>)>, Ended> {
     match negotiate(wire, door.admission.identity.as_ref()).await? {
         Opening::Cancel { pid, secret } => {
-            let catalog = door.context.cluster.catalog.current();
-            if door.registry.cancel(&catalog, pid, &secret).await {
-                door.counters.cancels.add(1);
-            }
+            cancel(door, &SignalSessionRequest { pid, terminates: false, secret: Some(secret) }).await;
             Ok(None)
         }
         Opening::Startup(startup) => {
             let role = authorize(door, wire, peer, &startup.user, &startup.database).await?;
             Ok(Some((startup, role)))
         }
+    }
+}
+
+/// Cancels a statement here or on another access node, since a load balancer may have chosen this one. Returns when
+/// that node has answered: a request that is still on its way could cancel the connection's next statement.
+async fn cancel(door: &Door, request: &SignalSessionRequest) {
+    let activity = &door.context.activity;
+    if activity.signal(request) {
+        door.counters.cancels.add(1);
+    } else if let Some(peers) = &activity.peers {
+        peers.signal(request).await;
     }
 }
 
@@ -92,9 +99,13 @@ pub async fn negotiate(wire: &mut Wire, identity: Option<&Identity>) -> Result<O
     {
         wire.encrypt(identity)?;
     }
+    let is_direct = wire.tls().is_some();
     let (mut ssl_asked, mut gss_asked) = (false, false);
     loop {
         let length = word(&wire.take_exact(4).await?) as usize;
+        if is_direct && !wire.tls().is_some_and(Tls::has_protocol) {
+            return Err(Ended::Fatal(violation("direct TLS needs the ALPN protocol \"postgresql\"")));
+        }
         if !(8..=PACKET_BYTES_MAX).contains(&length) {
             return Err(Ended::Fatal(violation("invalid length of startup packet")));
         }
@@ -206,6 +217,8 @@ fn enter(
     let secret_bytes = if granted == VERSION_3_0 { SECRET_BYTES_3_0 } else { SECRET_BYTES_3_2 };
     let registered = door.registry.register(secret_bytes);
     session.identify(registered.pid, peer);
+    session.attach(registered.link(wire.tls().map(Tls::encryption)));
+    session.describe_server(wire.socket().local_addr().ok(), door.admission.identity.is_some(), door.connections_max);
 
     let output = wire.output();
     if granted != version || !unknown.is_empty() {

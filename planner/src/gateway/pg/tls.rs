@@ -2,17 +2,19 @@
 //! new ones.
 
 use std::io::{self, Read, Write};
-use std::path::PathBuf;
-use std::sync::{Arc, Mutex, PoisonError};
-use std::time::SystemTime;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
+use meridian_client::cluster::credentials::{peer_of, read_chain, read_key, read_roots, unusable};
+use meridian_client::cluster::reloaded::Reloaded;
+use meridian_client::cluster::subject::Holder;
+use meridian_proto::wire::SessionEncryption;
 use ring::digest;
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer};
-use rustls::{ServerConfig, ServerConnection};
+use rustls::pki_types::CertificateDer;
+use rustls::server::WebPkiClientVerifier;
+use rustls::{CommonState, ProtocolVersion, ServerConfig, ServerConnection};
 use tokio::net::TcpStream;
-use tracing::warn;
 use x509_certificate::SignatureAlgorithm;
 use x509_certificate::certificate::CapturedX509Certificate;
 
@@ -22,64 +24,58 @@ const ALPN: &[u8] = b"postgresql";
 pub const HANDSHAKE: u8 = 0x16;
 
 /// Certificate and key of the server.
-#[derive(Debug)]
-pub struct Identity {
-    certificate: PathBuf,
-    key: PathBuf,
-    loaded: Mutex<Loaded>,
-}
+#[derive(Clone, Debug)]
+pub struct Identity(Arc<Reloaded<Loaded>>);
 
 #[derive(Clone, Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
     /// Hash of the certificate for channel binding (RFC 5929, `tls-server-end-point`).
     binding: Arc<Vec<u8>>,
-    changed: Option<(SystemTime, SystemTime)>,
 }
 
 impl Identity {
+    /// With an `authority`, clients are asked for a certificate from it.
+    ///
     /// # Errors
     /// What is wrong with the files.
-    pub fn load(certificate: PathBuf, key: PathBuf) -> Result<Self, String> {
-        let loaded = Mutex::new(load(&certificate, &key)?);
-        Ok(Self { certificate, key, loaded })
+    pub fn load(certificate: PathBuf, key: PathBuf, authority: Option<PathBuf>) -> Result<Self, String> {
+        let files = [&certificate, &key].into_iter().chain(&authority).cloned().collect();
+        Ok(Self(Arc::new(Reloaded::open(files, move || load(&certificate, &key, authority.as_deref()))?)))
     }
 
-    /// What a new connection uses. Files that changed are read again; if that fails, the old ones stay in use.
     fn current(&self) -> Loaded {
-        let mut loaded = self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
-        if changed(&self.certificate, &self.key) != loaded.changed {
-            match load(&self.certificate, &self.key) {
-                Ok(new) => *loaded = new,
-                Err(error) => warn!(%error, "the changed certificate is not used"),
-            }
-        }
-        loaded.clone()
+        Loaded::clone(&self.0.current())
     }
 }
 
-fn changed(certificate: &PathBuf, key: &PathBuf) -> Option<(SystemTime, SystemTime)> {
-    let time = |path: &PathBuf| std::fs::metadata(path).ok()?.modified().ok();
-    Some((time(certificate)?, time(key)?))
-}
-
-fn load(certificate: &PathBuf, key: &PathBuf) -> Result<Loaded, String> {
-    let changed = changed(certificate, key);
-    let cannot = |path: &PathBuf, error: &dyn std::fmt::Display| format!("cannot use {}: {error}", path.display());
-    let chain = CertificateDer::pem_file_iter(certificate).map_err(|error| cannot(certificate, &error))?;
-    let chain = chain.collect::<Result<Vec<_>, _>>().map_err(|error| cannot(certificate, &error))?;
-    let first = chain.first().ok_or_else(|| cannot(certificate, &"it holds no certificate"))?;
-    let binding = Arc::new(binding(first));
-    let private = PrivateKeyDer::from_pem_file(key).map_err(|error| cannot(key, &error))?;
+fn load(certificate: &Path, key: &Path, authority: Option<&Path>) -> Result<Loaded, String> {
+    let chain = read_chain(certificate)?;
+    let binding = Arc::new(binding(&chain[0]));
     let provider = Arc::new(rustls::crypto::ring::default_provider());
+    // The access rules decide whether a client needs a certificate.
+    let verifier = match authority {
+        Some(authority) => WebPkiClientVerifier::builder_with_provider(read_roots(authority)?, Arc::clone(&provider))
+            .allow_unauthenticated()
+            .build()
+            .map_err(|error| unusable(authority, error))?,
+        None => WebPkiClientVerifier::no_client_auth(),
+    };
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
-        .with_no_client_auth()
-        .with_single_cert(chain, private);
-    let mut config = config.map_err(|error| cannot(key, &error))?;
+        .with_client_cert_verifier(verifier)
+        .with_single_cert(chain, read_key(key)?);
+    let mut config = config.map_err(|error| unusable(key, error))?;
     config.alpn_protocols = vec![ALPN.to_vec()];
-    Ok(Loaded { config: Arc::new(config), binding, changed })
+    // A resumed session would outlive the client's certificate.
+    config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
+    Ok(Loaded { config: Arc::new(config), binding })
+}
+
+/// The role that a client's verified certificate names. The certificate of a node names no role.
+pub fn certified_role(connection: &CommonState) -> Option<String> {
+    peer_of(connection).ok().filter(|subject| subject.holder == Holder::Client).map(|subject| subject.name)
 }
 
 /// Hashed as the certificate's own signature is, but by SHA-256 at least.
@@ -109,6 +105,25 @@ impl Tls {
     /// Hash of the server's certificate for channel binding.
     pub fn binding(&self) -> &[u8] {
         &self.binding
+    }
+
+    pub fn certified_role(&self) -> Option<String> {
+        certified_role(&self.connection)
+    }
+
+    /// Whether the client has named PostgreSQL's protocol in the handshake.
+    pub fn has_protocol(&self) -> bool {
+        self.connection.alpn_protocol().is_some()
+    }
+
+    pub fn encryption(&self) -> SessionEncryption {
+        let is_old = self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_2);
+        let cipher = self.connection.negotiated_cipher_suite().and_then(|suite| suite.suite().as_str());
+        SessionEncryption {
+            version: if is_old { "TLSv1.2" } else { "TLSv1.3" }.to_owned(),
+            cipher: cipher.unwrap_or_default().replace("TLS13_", "TLS_"),
+            client_name: self.certified_role(),
+        }
     }
 
     /// Moves decrypted bytes into `input`. `None`: there are none yet; `Some(0)`: the client closed the connection.

@@ -10,9 +10,11 @@ use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
 use tokio_util::sync::{CancellationToken, DropGuard};
 
+use super::admission::Admission;
 use super::budget::Budget;
 use super::failure::Ended;
 use super::startup::{Opening, negotiate};
+use super::tls::Identity;
 use super::wire::Wire;
 use super::{ACCEPT_PAUSE, farewell};
 use crate::error::SqlError;
@@ -25,6 +27,7 @@ const CLIENT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Answers clients until the gateway takes over the listener.
 pub struct WaitingRoom {
+    admission: Admission,
     closing: DropGuard,
     answering: JoinHandle<TcpListener>,
 }
@@ -32,23 +35,33 @@ pub struct WaitingRoom {
 impl WaitingRoom {
     /// `reason` returns what the node is waiting for. Must be called within a tokio runtime.
     #[must_use]
-    pub fn open(listener: TcpListener, reason: impl Fn() -> String + Send + Sync + 'static) -> Self {
+    pub fn open(
+        listener: TcpListener,
+        admission: Admission,
+        reason: impl Fn() -> String + Send + Sync + 'static,
+    ) -> Self {
         let closing = CancellationToken::new();
-        let answering = tokio::spawn(answer_all(listener, Arc::new(reason), closing.clone()));
-        Self { closing: closing.drop_guard(), answering }
+        let answering =
+            tokio::spawn(answer_all(listener, admission.identity.clone(), Arc::new(reason), closing.clone()));
+        Self { admission, closing: closing.drop_guard(), answering }
     }
 
-    /// Returns the listener. Clients that were not accepted yet stay in its queue.
+    /// Returns the listener and the admission. Clients that were not accepted yet stay in its queue.
     ///
     /// # Errors
     /// If the task that answered clients has failed.
-    pub async fn close(self) -> io::Result<TcpListener> {
+    pub async fn close(self) -> io::Result<(TcpListener, Admission)> {
         drop(self.closing);
-        self.answering.await.map_err(io::Error::other)
+        Ok((self.answering.await.map_err(io::Error::other)?, self.admission))
     }
 }
 
-async fn answer_all<R>(listener: TcpListener, reason: Arc<R>, closing: CancellationToken) -> TcpListener
+async fn answer_all<R>(
+    listener: TcpListener,
+    identity: Option<Identity>,
+    reason: Arc<R>,
+    closing: CancellationToken,
+) -> TcpListener
 where
     R: Fn() -> String + Send + Sync + 'static,
 {
@@ -60,8 +73,8 @@ where
             Some(_) = clients.join_next(), if !clients.is_empty() => {}
             accepted = listener.accept(), if clients.len() < CLIENTS_MAX => match accepted {
                 Ok((client, _)) => {
-                    let reason = Arc::clone(&reason);
-                    clients.spawn(async move { answer(client, &*reason).await });
+                    let (identity, reason) = (identity.clone(), Arc::clone(&reason));
+                    clients.spawn(async move { answer(client, identity, &*reason).await });
                 }
                 Err(_) => sleep(ACCEPT_PAUSE).await,
             },
@@ -72,9 +85,9 @@ where
     listener
 }
 
-async fn answer(client: TcpStream, reason: impl Fn() -> String) {
+async fn answer(client: TcpStream, identity: Option<Identity>, reason: impl Fn() -> String) {
     let mut wire = Wire::new(client, Arc::new(Counters::default()), Arc::new(Budget::new(0)));
-    let refusal = match timeout(CLIENT_TIMEOUT, negotiate(&mut wire, None)).await {
+    let refusal = match timeout(CLIENT_TIMEOUT, negotiate(&mut wire, identity.as_ref())).await {
         Ok(Ok(Opening::Startup(_))) => starting_up().with_detail(reason()),
         Ok(Err(Ended::Fatal(error))) => error,
         Ok(Ok(Opening::Cancel { .. }) | Err(Ended::Closed)) | Err(_) => return,
@@ -96,7 +109,9 @@ mod tests {
     async fn a_client_hears_at_once_what_the_node_waits_for_and_later_ones_are_left_to_the_gateway() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
-        let room = WaitingRoom::open(listener, || "waiting for a cluster".to_owned());
+        let room = WaitingRoom::open(listener, Admission::load(Default::default()).unwrap(), || {
+            "waiting for a cluster".to_owned()
+        });
         let body = b"\0\x03\0\0user\0meridian\0\0";
         let mut client = TcpStream::connect(address).await.unwrap();
         client.write_all(&(body.len() as u32 + 4).to_be_bytes()).await.unwrap();
@@ -107,7 +122,7 @@ mod tests {
         assert!(answer.starts_with('E') && answer.contains("SFATAL\0") && answer.contains("C57P03\0"), "{answer}");
         assert!(answer.contains("Dwaiting for a cluster\0"), "{answer}");
 
-        let listener = room.close().await.unwrap();
+        let (listener, _) = room.close().await.unwrap();
         let _late = TcpStream::connect(address).await.unwrap();
         listener.accept().await.unwrap();
     }

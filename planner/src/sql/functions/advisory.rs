@@ -15,7 +15,8 @@ use datafusion::logical_expr::{
 };
 use meridian_proto::SqlType;
 
-use crate::advisory::{Key, Mode};
+use super::session::clock_us;
+use crate::advisory::{Key, Mode, Request};
 use crate::error::SqlError;
 use crate::outcome::Notice;
 use crate::sql::catalog_types::CatalogType;
@@ -121,7 +122,7 @@ impl AsyncScalarUDFImpl for AdvisoryFunction {
             answers.push(match key_at(&arguments, row)? {
                 // A NULL key gives NULL.
                 None if self.action != Action::UnlockAll => None,
-                key => Some(self.run(key.unwrap_or(Key::One(0))).await.map_err(external)?),
+                key => Some(self.run(key.unwrap_or_default()).await.map_err(external)?),
             });
         }
         let answers: ArrayRef = if self.action.gives_nothing() {
@@ -142,9 +143,12 @@ fn key_at(arguments: &[ArrayRef], row: usize) -> Result<Option<Key>> {
     let small =
         |number: i64| i32::try_from(number).map_err(|_| external(SqlError::new("22003", "integer out of range")));
     Ok(match arguments {
-        [one] => number(one).map(Key::One),
+        [one] => number(one).map(|number| Key { number, is_pair: false }),
         [first, second] => match (number(first), number(second)) {
-            (Some(first), Some(second)) => Some(Key::Two(small(first)?, small(second)?)),
+            (Some(first), Some(second)) => {
+                let number = i64::from(small(first)?) << 32 | i64::from(small(second)?.cast_unsigned());
+                Some(Key { number, is_pair: true })
+            }
             _ => None,
         },
         _ => None,
@@ -154,12 +158,13 @@ fn key_at(arguments: &[ArrayRef], row: usize) -> Result<Option<Key>> {
 impl AdvisoryFunction {
     async fn run(&self, key: Key) -> Result<bool, SqlError> {
         let (locks, holder) = (&self.environment.locks, self.environment.pid);
+        let request = |mode| Request { pid: holder, key, mode, asked_us: clock_us() };
         match self.action {
-            Action::TryLock(mode) => locks.try_lock(holder, key, mode),
+            Action::TryLock(mode) => locks.lock(request(mode), false).await,
             Action::Lock(mode) => {
                 let longest = self.environment.settings().lock_timeout().unwrap_or(Duration::MAX);
-                match tokio::time::timeout(longest, locks.lock(holder, key, mode)).await {
-                    Ok(locked) => locked.map(|()| true),
+                match tokio::time::timeout(longest, locks.lock(request(mode), true)).await {
+                    Ok(locked) => locked,
                     Err(_) => Err(SqlError::new("55P03", "canceling statement due to lock timeout")),
                 }
             }

@@ -1,5 +1,6 @@
 //! Starting nodes and clusters of the real binary, and talking to them.
 
+mod certs;
 mod cluster;
 mod command;
 mod load;
@@ -11,12 +12,13 @@ mod raw_client;
 mod small_disk;
 mod sql;
 
+pub use certs::{Certs, assert_refused, log_in};
 pub use cluster::Cluster;
 pub use command::{Output, binary, meridian, run};
 pub use load::{Loader, check_rows};
 pub use node::{Node, NodeSpec, changes, snapshot};
 pub use ports::Port;
-pub use postgres::Postgres;
+pub use postgres::{Postgres, unprivileged};
 pub use proxy::Proxy;
 pub use raw_client::{RawClient, Unread};
 pub use small_disk::SmallDisk;

@@ -47,6 +47,10 @@ impl Postgres {
         Self { port, child, _folder: folder }
     }
 
+    pub fn port(&self) -> u16 {
+        self.port.number()
+    }
+
     /// Connects to its database `postgres`, which every new server has.
     pub async fn connect(&self) -> Sql {
         Sql::connect_to(self.port.number(), "postgres").await
@@ -59,7 +63,12 @@ fn is_root() -> bool {
 }
 
 fn program(name: &str, folder: &Path) -> Command {
-    let mut command = Command::new(format!("{PROGRAMS}/{name}"));
+    unprivileged(&format!("{PROGRAMS}/{name}"), folder)
+}
+
+/// A command for a program that refuses to run as root.
+pub fn unprivileged(path: &str, folder: &Path) -> Command {
+    let mut command = Command::new(path);
     command.stdin(Stdio::null()).current_dir(folder).env_remove("PGDATA").env("TZ", "UTC");
     if is_root() {
         command.uid(NOBODY).gid(NOBODY);

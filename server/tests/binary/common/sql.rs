@@ -112,6 +112,19 @@ impl Sql {
         }
     }
 
+    /// Repeats a query until its rows are `expected`.
+    pub async fn wait_for(&self, sql: &str, expected: &[&str]) {
+        let deadline = Instant::now() + PATIENCE;
+        loop {
+            let rows = self.try_rows(sql).await;
+            if rows.as_ref().is_ok_and(|rows| rows == expected) {
+                return;
+            }
+            assert!(Instant::now() < deadline, "{sql}: {rows:?}");
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    }
+
     /// COPY FROM STDIN with this data; answers the rows that the server counted.
     pub async fn copy(&self, statement: &str, data: &str) -> Result<u64, tokio_postgres::Error> {
         let sink = self.client.copy_in::<_, Bytes>(statement).await?;

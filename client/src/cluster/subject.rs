@@ -1,0 +1,117 @@
+//! The holder of a certificate, and the calls between nodes that the holder may make.
+//!
+//! ```text
+//! O = name of the cluster, OU = all | access | data | client, CN = name of the node or of the SQL role
+//! ```
+
+use std::fmt;
+
+use meridian_proto::Refusal;
+use meridian_proto::catalog::NodeRole;
+use meridian_proto::command::Command;
+use meridian_proto::role::BOOTSTRAP_NAME;
+use x509_certificate::X509Certificate;
+use x509_certificate::rfc3280::AttributeTypeAndValue;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Subject {
+    pub cluster: String,
+    pub holder: Holder,
+    pub name: String,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holder {
+    /// A process that is an access node and a data node.
+    All,
+    Access,
+    Data,
+    Client,
+}
+
+impl Holder {
+    /// The organizational unit in the certificate.
+    #[must_use]
+    pub fn unit(self) -> &'static str {
+        match self {
+            Self::All => "all",
+            Self::Access => "access",
+            Self::Data => "data",
+            Self::Client => "client",
+        }
+    }
+
+    /// An unknown unit is a client's, since other authorities put the names of departments there.
+    #[must_use]
+    pub fn of_unit(unit: &str) -> Self {
+        [Self::All, Self::Access, Self::Data].into_iter().find(|known| known.unit() == unit).unwrap_or(Self::Client)
+    }
+
+    #[must_use]
+    pub fn may_be(self, role: NodeRole) -> bool {
+        matches!((self, role), (Self::All, _) | (Self::Access, NodeRole::Access) | (Self::Data, NodeRole::Data))
+    }
+}
+
+impl Subject {
+    /// Reads a certificate in DER without verifying it. `None` if it is malformed or has no common name.
+    #[must_use]
+    pub fn of(certificate: &[u8]) -> Option<Self> {
+        let certificate = X509Certificate::from_der(certificate).ok()?;
+        let subject = certificate.subject_name();
+        let text = |part: Option<&AttributeTypeAndValue>| part.and_then(|part| part.to_string().ok());
+        let cluster = text(subject.iter_organization().next()).unwrap_or_default();
+        let unit = text(subject.iter_organizational_unit().next()).unwrap_or_default();
+        Some(Self { cluster, holder: Holder::of_unit(&unit), name: certificate.subject_common_name()? })
+    }
+
+    /// Checks a call of the gRPC `path` on a node of `cluster`.
+    pub fn check_call(&self, cluster: &str, path: &str) -> Result<(), Refusal> {
+        self.check(self.cluster == cluster, format_args!("call a node of cluster \"{cluster}\""))?;
+        let call = path.trim_start_matches("/meridian.v1.");
+        let is_allowed = match (self.holder, call.split_once('/')) {
+            (Holder::All | Holder::Access, _)
+            | (Holder::Data, Some(("DataNode", _)))
+            | (Holder::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => true,
+            (Holder::Client, Some(("Meta", "Status" | "InitCluster" | "Leave"))) => self.name == BOOTSTRAP_NAME,
+            _ => false,
+        };
+        self.check(is_allowed, format_args!("call {call}"))
+    }
+
+    /// Checks that the holder joins or starts a node of its own role.
+    pub fn check_role(&self, role: NodeRole) -> Result<(), Refusal> {
+        self.check(self.holder.may_be(role), format_args!("act as a node of another role"))
+    }
+
+    /// Checks a proposal. A data node looks after its chunks, but never changes roles, privileges or users' tables.
+    pub fn check_proposal(&self, command: &Command) -> Result<(), Refusal> {
+        let is_upkeep = match command {
+            Command::StartNode { .. }
+            | Command::ReopenChunk { .. }
+            | Command::ForgetChunks { .. }
+            | Command::AllocateChunks { .. }
+            | Command::AllocateProducer => true,
+            // Rows of a transaction with a lost outcome are set aside in such a table.
+            Command::CreateTable(create) => create.name.starts_with("undecided_"),
+            _ => false,
+        };
+        self.check(is_upkeep || self.holder.may_be(NodeRole::Access), format_args!("make this change of the catalog"))
+    }
+
+    fn check(&self, is_allowed: bool, what: fmt::Arguments) -> Result<(), Refusal> {
+        if is_allowed { Ok(()) } else { Err(Refusal::catalog("42501", format!("{self} may not {what}"))) }
+    }
+}
+
+impl fmt::Display for Subject {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let kind = match self.holder {
+            Holder::All => "node",
+            Holder::Access => "access node",
+            Holder::Data => "data node",
+            Holder::Client => "client",
+        };
+        write!(f, "{kind} \"{}\" of cluster \"{}\"", self.name, self.cluster)
+    }
+}

@@ -1,0 +1,121 @@
+//! Limits for each address before a login: unfinished logins at a time, and the pace of passwords after wrong ones.
+
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use tokio::time::Instant;
+
+use crate::error::SqlError;
+
+/// Wrong passwords of an address that slow nothing down.
+const FAILURES_FREE: u32 = 10;
+/// Time between two passwords of an address after that. Nobody is locked out, since many may share one address.
+const PACE: Duration = Duration::from_millis(200);
+/// Longest wait for a turn. Without a bound, abandoned attempts would delay an address for hours.
+const WAIT_MAX: Duration = Duration::from_secs(10);
+/// Time without a wrong password after which an address starts afresh.
+const FORGIVEN_AFTER: Duration = Duration::from_secs(60);
+/// Addresses whose failures are remembered. 10,000 x 64 bytes = 640 kB.
+const ADDRESSES_MAX: usize = 10_000;
+
+#[derive(Debug)]
+pub struct Throttle {
+    pending_max: usize,
+    pending: Mutex<HashMap<IpAddr, usize>>,
+    failures: Mutex<HashMap<IpAddr, Failures>>,
+}
+
+#[derive(Debug)]
+struct Failures {
+    count: u32,
+    last: Instant,
+    turn: Instant,
+}
+
+/// An unfinished login, counted until this is dropped.
+pub struct Pending<'a>(&'a Throttle, IpAddr);
+
+impl Throttle {
+    pub fn new(pending_max: usize) -> Self {
+        Self { pending_max, pending: Mutex::default(), failures: Mutex::default() }
+    }
+
+    pub fn enter(&self, address: IpAddr) -> Result<Pending<'_>, SqlError> {
+        let mut pending = lock(&self.pending);
+        let count = pending.entry(address).or_default();
+        if *count >= self.pending_max {
+            return Err(too_many(address));
+        }
+        *count += 1;
+        Ok(Pending(self, address))
+    }
+
+    /// Waits until the next password of an address may be checked.
+    pub async fn pace(&self, address: IpAddr) -> Result<(), SqlError> {
+        if let Some(turn) = self.take_turn(address, Instant::now())? {
+            tokio::time::sleep_until(turn).await;
+        }
+        Ok(())
+    }
+
+    fn take_turn(&self, address: IpAddr, now: Instant) -> Result<Option<Instant>, SqlError> {
+        let mut all = lock(&self.failures);
+        match all.get_mut(&address).filter(|of| of.count >= FAILURES_FREE && now < of.last + FORGIVEN_AFTER) {
+            None => Ok(None),
+            Some(failures) if failures.turn >= now + WAIT_MAX => Err(too_many(address)),
+            Some(failures) => {
+                failures.turn = failures.turn.max(now) + PACE;
+                Ok(Some(failures.turn))
+            }
+        }
+    }
+
+    pub fn note_failure(&self, address: IpAddr, now: Instant) {
+        let mut all = lock(&self.failures);
+        all.retain(|_, failures| now < failures.last + FORGIVEN_AFTER);
+        if all.len() < ADDRESSES_MAX || all.contains_key(&address) {
+            let failures = all.entry(address).or_insert(Failures { count: 0, last: now, turn: now });
+            (failures.count, failures.last) = (failures.count.saturating_add(1), now);
+        }
+    }
+}
+
+impl Drop for Pending<'_> {
+    fn drop(&mut self) {
+        let mut pending = lock(&self.0.pending);
+        if let Some(count @ 2..) = pending.remove(&self.1) {
+            pending.insert(self.1, count - 1);
+        }
+    }
+}
+
+fn too_many(address: IpAddr) -> SqlError {
+    SqlError::new("53300", format!("too many logins at a time from host \"{address}\""))
+}
+
+fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn wrong_passwords_slow_down_their_address_for_a_while() {
+        let (throttle, now) = (Throttle::new(1), Instant::now());
+        let (guesser, other) = (IpAddr::from([127, 0, 0, 2]), IpAddr::from([127, 0, 0, 3]));
+        for _ in 0..FAILURES_FREE {
+            assert_eq!(throttle.take_turn(guesser, now), Ok(None));
+            throttle.note_failure(guesser, now);
+        }
+        for place in 1..=50 {
+            assert_eq!(throttle.take_turn(guesser, now), Ok(Some(now + PACE * place)));
+        }
+        assert_eq!(throttle.take_turn(guesser, now).unwrap_err().sqlstate, "53300");
+        assert_eq!(throttle.take_turn(other, now), Ok(None));
+        assert_eq!(throttle.take_turn(guesser, now + FORGIVEN_AFTER), Ok(None));
+    }
+}

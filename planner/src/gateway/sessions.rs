@@ -1,0 +1,45 @@
+//! The service on the cluster port by which access nodes see and signal the sessions of this one.
+
+use std::sync::Arc;
+
+use meridian_proto::wire;
+use meridian_proto::wire::sessions_server::{Sessions, SessionsServer};
+use tonic::{Request, Response, Status};
+
+use crate::activity::Activity;
+use crate::advisory::AdvisoryLocks;
+use crate::context::GatewayContext;
+
+type Answered<T> = Result<Response<T>, Status>;
+
+pub struct SessionsService {
+    activity: Arc<Activity>,
+    locks: Arc<AdvisoryLocks>,
+}
+
+#[must_use]
+pub fn service(context: &GatewayContext) -> SessionsServer<SessionsService> {
+    SessionsServer::new(SessionsService { activity: Arc::clone(&context.activity), locks: Arc::clone(&context.locks) })
+}
+
+#[tonic::async_trait]
+impl Sessions for SessionsService {
+    async fn list_sessions(&self, _: Request<wire::ListSessionsRequest>) -> Answered<wire::ListSessionsResponse> {
+        let sessions = self.activity.clients().iter().map(|(pid, client)| client.listed(*pid)).collect();
+        Ok(Response::new(wire::ListSessionsResponse { sessions }))
+    }
+
+    async fn signal_session(
+        &self,
+        request: Request<wire::SignalSessionRequest>,
+    ) -> Answered<wire::SignalSessionResponse> {
+        Ok(Response::new(wire::SignalSessionResponse { is_delivered: self.activity.signal(request.get_ref()) }))
+    }
+
+    async fn list_advisory_locks(
+        &self,
+        request: Request<wire::ListAdvisoryLocksRequest>,
+    ) -> Answered<wire::ListAdvisoryLocksResponse> {
+        Ok(Response::new(wire::ListAdvisoryLocksResponse { locks: self.locks.list(request.get_ref().key) }))
+    }
+}

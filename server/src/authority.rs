@@ -1,0 +1,128 @@
+//! The certificate authority of a cluster. Each holder gets a folder that is copied to its machine as a whole.
+//!
+//! ```text
+//! <dir>/ca.crt, ca.key
+//! <dir>/<node>/ca.crt, node.crt, node.key        after a setup, an access node also has superuser.verifier
+//! <dir>/<role>/ca.crt, client.crt, client.key    after a setup, the superuser also has password
+//! ```
+
+use std::io::Write;
+use std::os::unix::fs::DirBuilderExt;
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use meridian_client::cluster::credentials::{CertificateFiles, read_chain, read_key, unusable};
+use meridian_client::cluster::subject::{Holder, Subject};
+use rcgen::{
+    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
+    KeyUsagePurpose,
+};
+
+use crate::failure::Failure;
+
+/// File in an access node's folder with the SCRAM verifier of the superuser's first password.
+pub const VERIFIER_FILE: &str = "superuser.verifier";
+const AUTHORITY_NAME: &str = "Meridian authority";
+/// Life of an authority: twenty years, since a new one must be brought to every node and client.
+const AUTHORITY_DAYS: u32 = 7305;
+/// Time for which a certificate is valid before its creation, for machines whose clocks are behind.
+const CLOCK_SKEW: Duration = Duration::from_secs(3600);
+const DAY: Duration = Duration::from_secs(86_400);
+
+pub struct Authority {
+    folder: PathBuf,
+    cluster: String,
+    /// Text of `ca.crt`.
+    certificate: String,
+    issuer: Issuer<'static, KeyPair>,
+}
+
+impl Authority {
+    /// Creates an authority. An existing one is never replaced, since all its certificates would become useless.
+    pub fn create(folder: &Path, cluster: &str) -> Result<Self, Failure> {
+        let files = CertificateFiles::of_authority(folder);
+        if files.key.exists() || files.certificate.exists() {
+            let folder = folder.display();
+            return Err(Failure::failed(format!("{folder} has an authority already; `create-node` adds a node to it")));
+        }
+        let key = KeyPair::generate().map_err(Failure::failed)?;
+        let certificate = authority_parameters(cluster)?.self_signed(&key).map_err(Failure::failed)?;
+        write_private(&files.key, &key.serialize_pem())?;
+        write_private(&files.certificate, &certificate.pem())?;
+        Self::open(folder)
+    }
+
+    pub fn open(folder: &Path) -> Result<Self, Failure> {
+        let CertificateFiles { certificate: path, key, .. } = CertificateFiles::of_authority(folder);
+        let chain = read_chain(&path).map_err(|error| Failure::failed(format!("{error}; `create-ca` creates it")))?;
+        let subject = Subject::of(&chain[0]).filter(|subject| subject.name == AUTHORITY_NAME);
+        let cluster = subject.ok_or_else(|| Failure::failed(unusable(&path, "it is not from `create-ca`")))?.cluster;
+        let pair = read_key(&key).and_then(|der| KeyPair::try_from(&der).map_err(|error| unusable(&key, error)));
+        let issuer = Issuer::new(authority_parameters(&cluster)?, pair.map_err(Failure::failed)?);
+        let certificate = std::fs::read_to_string(&path).map_err(|error| Failure::path("read", &path, &error))?;
+        Ok(Self { folder: folder.to_owned(), cluster, certificate, issuer })
+    }
+
+    /// Creates or renews a holder's certificate, and returns the holder's folder.
+    pub fn issue(&self, holder: Holder, name: &str, hosts: &[String], days: u32) -> Result<PathBuf, Failure> {
+        let folder = self.folder.join(name);
+        let (node, client) = (CertificateFiles::of_node(&folder), CertificateFiles::of_client(&folder));
+        let (files, other) = if holder == Holder::Client { (client, node) } else { (node, client) };
+        if other.key.exists() {
+            return Err(Failure::failed(format!("a node and a client cannot share {}", folder.display())));
+        }
+        let mut wanted = parameters(&self.cluster, holder.unit(), name, hosts, days)?;
+        wanted.is_ca = IsCa::ExplicitNoCa;
+        wanted.use_authority_key_identifier_extension = true;
+        wanted.key_usages = vec![KeyUsagePurpose::DigitalSignature];
+        wanted.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
+        if holder != Holder::Client {
+            wanted.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
+        }
+        let key = KeyPair::generate().map_err(Failure::failed)?;
+        let certificate = wanted.signed_by(&key, &self.issuer).map_err(Failure::failed)?;
+        write_private(&files.authority, &self.certificate)?;
+        write_private(&files.key, &key.serialize_pem())?;
+        write_private(&files.certificate, &certificate.pem())?;
+        Ok(folder)
+    }
+}
+
+fn authority_parameters(cluster: &str) -> Result<CertificateParams, Failure> {
+    let mut wanted = parameters(cluster, "authority", AUTHORITY_NAME, &[], AUTHORITY_DAYS)?;
+    wanted.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
+    wanted.key_usages = vec![KeyUsagePurpose::KeyCertSign, KeyUsagePurpose::CrlSign];
+    Ok(wanted)
+}
+
+fn parameters(
+    cluster: &str,
+    unit: &str,
+    name: &str,
+    hosts: &[String],
+    days: u32,
+) -> Result<CertificateParams, Failure> {
+    let mut wanted = CertificateParams::new(hosts).map_err(Failure::usage)?;
+    wanted.distinguished_name = DistinguishedName::new();
+    wanted.distinguished_name.push(DnType::OrganizationName, cluster);
+    wanted.distinguished_name.push(DnType::OrganizationalUnitName, unit);
+    wanted.distinguished_name.push(DnType::CommonName, name);
+    let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    wanted.not_before = now - CLOCK_SKEW;
+    wanted.not_after = wanted.not_before + DAY * days;
+    Ok(wanted)
+}
+
+/// Replaces a file as a whole, so that a running node never reads a part of it. Only the owner may read it.
+pub fn write_private(path: &Path, text: &str) -> Result<(), Failure> {
+    let folder = path.parent().unwrap_or(path);
+    let write = || -> std::io::Result<()> {
+        std::fs::DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+        let mut file = tempfile::NamedTempFile::new_in(folder)?;
+        file.write_all(text.as_bytes())?;
+        file.as_file().sync_all()?;
+        file.persist(path)?;
+        Ok(())
+    };
+    write().map_err(|error| Failure::path("write", path, &error))
+}

@@ -1,0 +1,83 @@
+//! The protection of a node: limits of its process, its certificates, and the rules for its clients.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
+use meridian_client::cluster::subject::Holder;
+use meridian_planner::gateway::pg::{Admission, AdmissionOptions};
+use tracing::warn;
+
+use crate::config::{Config, Role};
+use crate::failure::Failure;
+
+/// Keeps the node's files and memory from other users, and allows as many sockets as the system does.
+pub fn confine() {
+    let mut files = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
+    // SAFETY: the calls only read and write the structs that they are given.
+    unsafe {
+        libc::umask(0o077);
+        // A core dump would hold keys and passwords.
+        libc::setrlimit(libc::RLIMIT_CORE, &libc::rlimit { rlim_cur: 0, rlim_max: 0 });
+        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut files) == 0 {
+            libc::setrlimit(libc::RLIMIT_NOFILE, &libc::rlimit { rlim_cur: files.rlim_max, ..files });
+        }
+    }
+}
+
+/// The node's certificate, which must be for its role.
+pub fn credentials(config: &Config) -> Result<Option<Arc<Credentials>>, Failure> {
+    let Some(folder) = &config.certs else { return Ok(None) };
+    let credentials = Credentials::open(CertificateFiles::of_node(folder)).map_err(Failure::usage)?;
+    let subject = credentials.subject();
+    match (subject.holder, config.role) {
+        (Holder::All, _) | (Holder::Access, Role::Access) | (Holder::Data, Role::Data) => {
+            Ok(Some(Arc::new(credentials)))
+        }
+        _ => Err(Failure::usage(format!(
+            "{} has the certificate of {subject}, but this process has the role {}",
+            folder.display(),
+            config.role.name()
+        ))),
+    }
+}
+
+/// The checks of clients. The node's own certificate and authority serve them unless `sql` names others.
+pub fn admission(config: &Config) -> Result<Admission, Failure> {
+    let mut options = AdmissionOptions {
+        certificate: config.sql_certificate.clone(),
+        key: config.sql_key.clone(),
+        client_authority: config.sql_client_ca.clone(),
+        rules: config.access_rules.clone(),
+        trusts_loopback: config.certs.is_none(),
+        login_timeout: config.login_timeout,
+        logins_per_address: config.logins_per_address,
+    };
+    if let Some(own) = config.certs.as_deref().map(CertificateFiles::of_node) {
+        if options.certificate.is_none() && options.key.is_none() {
+            (options.certificate, options.key) = (Some(own.certificate), Some(own.key));
+        }
+        options.client_authority.get_or_insert(own.authority);
+    }
+    Admission::load(options).map_err(Failure::usage)
+}
+
+/// A sentence for the greeting about who may connect.
+pub fn who_may_connect(config: &Config) -> String {
+    match (&config.access_rules, &config.certs) {
+        (Some(rules), _) => format!("{} says who may connect", rules.display()),
+        (None, Some(_)) => "every client needs TLS, and a password or a certificate".to_owned(),
+        (None, None) => "connections from this machine are trusted, all others need a password".to_owned(),
+    }
+}
+
+/// Warns of risks that earlier releases allowed, and that therefore do not stop a start.
+pub fn warn_of_risks(config: &Config, cluster_address: &str) {
+    // SAFETY: reads a number of this process.
+    if unsafe { libc::geteuid() } == 0 {
+        warn!("this node runs as root; give it a user of its own");
+    }
+    if config.certs.is_none() && cluster_address.parse().is_ok_and(|address: SocketAddr| !address.ip().is_loopback()) {
+        warn!("whoever reaches {cluster_address} can read and change all data; see `meridian cert setup --help`");
+    }
+}

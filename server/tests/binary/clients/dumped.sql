@@ -1,0 +1,20 @@
+-- A database with one of everything that pg_dump writes.
+CREATE SCHEMA app;
+CREATE TYPE app.mood AS ENUM ('low', 'high');
+CREATE SEQUENCE app.tickets START 10 INCREMENT 5;
+CREATE TABLE app.sites (id serial PRIMARY KEY, name varchar(20) NOT NULL UNIQUE, size int CHECK (size > 0), mood app.mood);
+CREATE TABLE app.parts (id int GENERATED ALWAYS AS IDENTITY, n int, twice int GENERATED ALWAYS AS (n * 2) STORED);
+CREATE TABLE readings (time timestamptz NOT NULL DEFAULT now(), site int REFERENCES app.sites ON DELETE CASCADE,
+    value numeric(8,2) DEFAULT 1.5, tags text[], about jsonb, "Raw" bytea);
+SELECT create_hypertable('readings', 'time');
+CREATE INDEX ON readings (site, time);
+CREATE VIEW totals AS SELECT name, sum(value) AS total FROM readings JOIN app.sites s ON s.id = site GROUP BY name;
+CREATE VIEW big AS SELECT * FROM totals WHERE total > 1;
+COMMENT ON TABLE readings IS 'one a minute';
+GRANT USAGE ON SCHEMA app TO reader;
+GRANT SELECT ON readings, big TO reader;
+ALTER TABLE app.parts OWNER TO reader;
+ALTER DEFAULT PRIVILEGES IN SCHEMA app GRANT SELECT ON TABLES TO reader;
+INSERT INTO app.sites (name, size, mood) VALUES ('roof', 1, 'high'), (E'tab\there', NULL, NULL);
+INSERT INTO app.parts (n) VALUES (4);
+INSERT INTO readings VALUES ('2024-01-01Z', 1, 2.5, '{a,"b c"}', '{"n": 1}', '\x00ff'), ('2024-03-01Z', 2, NULL, NULL, NULL, NULL);

@@ -1,0 +1,146 @@
+//! PostgreSQL's own tools, a pooler, and drivers of other languages.
+
+use std::process::{Child, Command};
+
+use crate::common::{Node, Port, Postgres, Sql, run, unprivileged};
+
+const FOLDER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/binary/clients");
+
+/// The output of a program that must succeed.
+#[track_caller]
+fn printed(command: Command) -> String {
+    let output = run(command);
+    assert_eq!(output.code, Some(0), "{}\n{}", output.stdout, output.stderr);
+    eprint!("{}", output.stderr);
+    output.stdout
+}
+
+#[track_caller]
+fn tool(name: &str, port: u16, arguments: &[&str]) -> String {
+    let mut command = Command::new(format!("/usr/lib/postgresql/15/bin/{name}"));
+    command.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-U", "meridian"]).args(arguments);
+    printed(command)
+}
+
+#[tokio::test]
+async fn pgbench_fills_its_tables_and_keeps_its_balance() {
+    let node = Node::start();
+    tool("pgbench", node.sql_port(), &["--initialize", "--foreign-keys", "--quiet"]);
+    for protocol in ["simple", "extended", "prepared"] {
+        let report = tool("pgbench", node.sql_port(), &["--client=2", "--transactions=5", "--protocol", protocol]);
+        assert!(report.contains("actually processed: 10/10"), "{report}");
+    }
+    let balance = "SELECT count(*), sum(abalance) = (SELECT sum(bbalance) FROM pgbench_branches) FROM pgbench_accounts";
+    assert_eq!(node.connect().await.one(balance).await, "100000|t");
+}
+
+#[tokio::test]
+async fn a_dump_is_read_back() {
+    let (source, target, file) = (Node::start(), Node::start(), tempfile::NamedTempFile::new().unwrap());
+    let (old, new, path) = (source.connect().await, target.connect().await, file.path().to_str().unwrap());
+    tokio::join!(old.run("CREATE ROLE reader"), new.run("CREATE ROLE reader"));
+    tool("psql", source.sql_port(), &["-X", "-vON_ERROR_STOP=1", "-f", &format!("{FOLDER}/dumped.sql")]);
+    tool("pg_dump", source.sql_port(), &["--format=custom", "--file", path]);
+    let restore = |section| tool("pg_restore", target.sql_port(), &["--dbname=meridian", "--section", section, path]);
+    restore("pre-data");
+    new.run("SELECT create_hypertable('readings', 'time')").await;
+    restore("data");
+    restore("post-data");
+    for query in ["TABLE readings ORDER BY 1", "TABLE app.sites ORDER BY 1", "TABLE app.parts", "TABLE big"] {
+        assert_eq!(old.rows(query).await, new.rows(query).await, "{query}");
+    }
+    assert_eq!(new.one("INSERT INTO app.sites (name) VALUES ('new') RETURNING id > 2").await, "t");
+    // Lines with a backslash hold a random key.
+    let schema = |node: &Node| -> String {
+        let dump = tool("pg_dump", node.sql_port(), &["--schema-only"]);
+        dump.split_inclusive('\n').filter(|line| !line.starts_with('\\')).collect()
+    };
+    let restored = schema(&target);
+    assert_eq!(schema(&source), restored);
+    for part in ["one a minute", "ON DELETE CASCADE", "OWNER TO reader", "DEFAULT PRIVILEGES", "big TO reader"] {
+        assert!(restored.contains(part), "{part}: {restored}");
+    }
+}
+
+#[test]
+fn node_postgres_reads_and_writes() {
+    let node = Node::start();
+    let mut command = Command::new("node");
+    command.env("NODE_PATH", concat!(env!("CARGO_MANIFEST_DIR"), "/../target/node/node_modules"));
+    command.args([format!("{FOLDER}/node_test.js"), node.sql_port().to_string()]);
+    assert_eq!(printed(command), "ok\n");
+}
+
+#[tokio::test]
+async fn jdbc_sees_what_it_sees_in_postgresql() {
+    let (node, postgres) = (Node::start(), Postgres::start());
+    postgres.connect().await.run("CREATE DATABASE meridian").await;
+    let [ours, theirs] = [node.sql_port(), postgres.port()].map(|port| {
+        let mut java = Command::new("java");
+        java.args(["-cp", "/usr/share/java/postgresql.jar", &format!("{FOLDER}/Jdbc.java"), &port.to_string()]);
+        printed(java)
+    });
+    assert!(ours == theirs, "{ours}\nPostgreSQL:\n{theirs}");
+}
+
+struct Pooler(Child);
+
+impl Drop for Pooler {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[tokio::test]
+async fn pgbouncer_shares_one_session_among_clients() {
+    let (node, port, file) = (Node::start(), Port::take(), tempfile::NamedTempFile::new().unwrap());
+    let settings = format!(
+        "[databases]\nmeridian = host=127.0.0.1 port={} user=meridian\n[pgbouncer]\nlisten_addr = 127.0.0.1\n\
+         listen_port = {}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\ndefault_pool_size = 1\n\
+         server_reset_query_always = 1\n",
+        node.sql_port(),
+        port.number()
+    );
+    std::fs::write(&file, settings).unwrap();
+    std::fs::set_permissions(&file, std::os::unix::fs::PermissionsExt::from_mode(0o644)).unwrap();
+    let _pooler = Pooler(unprivileged("/usr/sbin/pgbouncer", &std::env::temp_dir()).arg(file.path()).spawn().unwrap());
+    let (one, other) = (Sql::connect(port.number()).await, Sql::connect(port.number()).await);
+    one.run("CREATE TABLE t (a int); SET TIME ZONE 'Asia/Tokyo'; SELECT pg_advisory_lock(1)").await;
+    one.run("BEGIN; INSERT INTO t VALUES (1)").await;
+    let (count, ()) = tokio::join!(other.one("SELECT count(*) FROM t"), one.run("COMMIT"));
+    assert_eq!(count, "1");
+    assert_eq!([one.one("SHOW timezone").await, other.one("SHOW timezone").await], ["Asia/Tokyo", "UTC"]);
+    assert_eq!(other.one("SELECT count(*), (SELECT count(*) FROM pg_locks) FROM pg_stat_activity").await, "1|0");
+}
+
+#[tokio::test]
+async fn grafanas_builder_and_panels_are_answered() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE EXTENSION IF NOT EXISTS timescaledb; CREATE TABLE cpu (time timestamptz, idle float8)").await;
+    sql.run("SELECT create_hypertable('cpu', 'time'); INSERT INTO cpu VALUES ('2024-01-01 00:07Z', 2)").await;
+    let path = "string_to_array(current_setting('search_path'), ',')";
+    let on_path = format!(
+        "quote_ident(table_schema) IN (SELECT CASE trim(p[n]) WHEN '\"$user\"' THEN user ELSE trim(p[n]) END \
+         FROM generate_series(array_lower({path}, 1), array_upper({path}, 1)) AS n, {path} p)"
+    );
+    let tables = format!(
+        "SELECT CASE WHEN {on_path} THEN table_name END FROM information_schema.tables \
+         ORDER BY CASE WHEN {on_path} THEN 0 ELSE 1 END, 1 LIMIT 2"
+    );
+    let columns = format!(
+        "SELECT column_name, udt_name FROM information_schema.columns WHERE CASE array_length(parse_ident('cpu'), 1) \
+         WHEN 2 THEN table_name = (parse_ident('cpu'))[2] ELSE table_name = 'cpu' AND {on_path} END ORDER BY 1"
+    );
+    let panel = "AS \"time\", avg(idle) FROM cpu WHERE \"time\" BETWEEN '2024-01-01T00:00:00.5Z' AND '2024-01-02T00:00:00Z' \
+                 GROUP BY 1 ORDER BY 1";
+    for (query, expected) in [
+        ("SELECT current_setting('server_version_num')::int / 100, extversion FROM pg_extension", "1500|2.13.1"),
+        (&tables, "cpu; -"),
+        (&columns, "idle|float8; time|timestamptz"),
+        (&format!("SELECT time_bucket('300.000s', \"time\") {panel}"), "2024-01-01 00:05:00+00|2"),
+        (&format!("SELECT floor(extract(epoch FROM \"time\") / 300) * 300 {panel}"), "1704067500|2"),
+    ] {
+        assert_eq!(sql.rows(query).await.join("; "), expected, "{query}");
+    }
+}

@@ -1,0 +1,32 @@
+//! The program as it is installed: from the Debian package, from the tarball, and by cargo.
+
+use std::process::Command;
+
+use crate::common::{binary, run};
+
+#[test]
+fn the_allocators_options_are_part_of_the_program() {
+    let mut command = binary();
+    command.arg("version").env("_RJEM_MALLOC_CONF", "confirm_conf:true");
+    let told = run(command).stderr;
+    assert!(told.contains("global variable malloc_conf): \"dirty_decay_ms:1000,"), "{told}");
+}
+
+#[test]
+#[ignore = "compresses the binary twice; .ci/clients runs it"]
+fn package_and_tarball_hold_a_program_that_runs() {
+    let folder = tempfile::tempdir().unwrap();
+    let script = r#"
+        "$0/../packaging/build" . "$1"
+        dpkg-deb --extract meridian_*.deb root
+        tar -xf meridian-*.tar.gz
+        diff -r root/usr meridian-*/
+        root/usr/bin/meridian config check --config root/etc/meridian/meridian.toml
+        test -f root/usr/lib/systemd/system/meridian.service
+        zgrep -q 'SH "meridian cert setup"' root/usr/share/man/man1/meridian.1.gz
+        dpkg-deb --field meridian_*.deb Depends | grep -q libc6
+        nm root/usr/bin/meridian 2>&1 | grep -q 'no symbols'"#;
+    let mut shell = Command::new("bash");
+    shell.args(["-exc", script, env!("CARGO_MANIFEST_DIR"), env!("CARGO_BIN_EXE_meridian")]);
+    assert!(shell.current_dir(&folder).status().unwrap().success());
+}
