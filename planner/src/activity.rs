@@ -18,6 +18,8 @@ pub(crate) struct Activity {
     clients: Mutex<BTreeMap<i32, Arc<Client>>>,
     /// `None` for statements that are planned without a cluster.
     pub peers: Option<Peers>,
+    /// Start of this access node.
+    pub started_us: i64,
 }
 
 /// The connection of a session, as its door offers it to other sessions.
@@ -55,8 +57,8 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 }
 
 impl Activity {
-    pub(crate) fn new(peers: Peers) -> Self {
-        Self { clients: Mutex::default(), peers: Some(peers) }
+    pub(crate) fn new(peers: Peers, started_us: i64) -> Self {
+        Self { clients: Mutex::default(), peers: Some(peers), started_us }
     }
 
     /// Signals a session of this node. Returns whether the session got the signal.

@@ -24,6 +24,7 @@ use crate::exec::texts::{TEXT_BATCH_ROWS, TURN_BYTES, Texts};
 use crate::peers::Peers;
 use crate::plan_cache::PlanCache;
 use crate::sequences::Sequences;
+use crate::sql::functions::session::clock_us;
 use crate::sql::plan::base_state;
 
 /// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
@@ -107,7 +108,7 @@ impl GatewayContext {
             plans: Arc::default(),
             locks: Arc::new(AdvisoryLocks::new(peers.clone())),
             sequences,
-            activity: Arc::new(Activity::new(peers)),
+            activity: Arc::new(Activity::new(peers, clock_us())),
             queries: AtomicU64::new(1),
         }))
     }

@@ -21,9 +21,11 @@ mod ddl;
 mod dialect;
 mod hypertable;
 pub(crate) mod names;
+pub(crate) mod positions;
 pub mod roles;
 mod savepoints;
 pub mod table_change;
+mod vacuum;
 
 pub(crate) mod calls;
 pub(crate) mod parse;

@@ -12,6 +12,7 @@ use crate::error::SqlError;
 use crate::exec::system::EXTENSION;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::sql::catalog_types::CatalogType;
+use crate::sql::parse::parse_query_text;
 use crate::sql::statement::{HypertableCall, SpaceCall, Statement};
 
 impl Session {
@@ -66,6 +67,7 @@ impl Session {
             Statement::Set { name, value, local } => self.set(name, value, *local),
             Statement::Show { name } => self.show(name),
             Statement::ShowAll => self.show_all(),
+            Statement::Vacuum { tag, queries } => self.vacuum(tag, queries).await,
             Statement::Reset { name } => self.reset(name.as_deref()),
             Statement::DiscardAll => self.discard_all(),
             Statement::Prepare { name, types, statement } => {
@@ -104,6 +106,21 @@ impl Session {
             }
         }
         let tag = if name.is_none() { "DEALLOCATE ALL" } else { "DEALLOCATE" };
+        Ok(Outcome::Done { tag: tag.to_owned() })
+    }
+
+    async fn vacuum(&mut self, tag: &str, queries: &[String]) -> Result<Outcome, SqlError> {
+        if tag == "VACUUM" && self.transaction.as_ref().is_some_and(|open| !open.implicit) {
+            return Err(SqlError::new("25001", "VACUUM cannot run inside a transaction block"));
+        }
+        for query in queries {
+            self.describe_query(&*parse_query_text(query)?, &[]).await?;
+        }
+        self.notice(
+            "NOTICE",
+            "00000",
+            format!("{tag} has nothing to do: data nodes maintain their tables by themselves"),
+        );
         Ok(Outcome::Done { tag: tag.to_owned() })
     }
 

@@ -92,7 +92,8 @@ const NAMES: &str = "abbrev abs acldefault aclexplode acos acosd acosh age area 
 /// The error for a call of an unknown function.
 pub(super) fn unknown_function(name: &str) -> SqlError {
     if NAMES.split(' ').any(|known| known == name) {
-        return SqlError::unsupported(format!("function {name} is not supported yet"));
+        return SqlError::unsupported(format!("function {name} is not supported yet"))
+            .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.");
     }
     SqlError::new("42883", format!("function {name} does not exist"))
         .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")

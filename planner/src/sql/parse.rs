@@ -27,6 +27,7 @@ use super::statement::{
 use super::table_change;
 use super::tokens::{Cursor, position_of, slice, split, syntax_error, tokenize};
 use super::types::sql_type;
+use super::vacuum::vacuum;
 use crate::error::SqlError;
 
 /// Parses a text with any number of statements.
@@ -117,6 +118,7 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "set" | "reset" | "show" | "discard" => parameter(cursor, &word),
         "prepare" | "execute" | "deallocate" => prepared(cursor, &word),
         "explain" => explain(cursor),
+        "vacuum" | "analyze" | "analyse" => vacuum(cursor),
         _ => Err(refuse(cursor, &word)),
     }
 }
@@ -158,8 +160,11 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
         "drop" | "alter" | "comment" | "refresh" | "security" => {
             unsupported(format!("{} {second}", word.to_ascii_uppercase()))
         }
-        "merge" | "vacuum" | "analyze" | "cluster" | "reindex" | "listen" | "notify" | "do" | "load" | "checkpoint"
-        | "import" => unsupported(word.to_ascii_uppercase()),
+        "listen" | "notify" => unsupported(word.to_ascii_uppercase()).with_hint("Poll a table instead."),
+        "do" => {
+            unsupported("DO".to_owned()).with_hint("There is no procedural language. Send the statements themselves.")
+        }
+        "merge" | "cluster" | "reindex" | "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
         _ => cursor.error(),
     }
 }
@@ -198,6 +203,10 @@ fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserError) -> Sq
         };
     };
     match tokens.iter().find(|token| token.span.start == location) {
+        Some(token) if message.starts_with("Expected: )") && token.to_string().eq_ignore_ascii_case("exclude") => {
+            SqlError::unsupported("EXCLUDE in a window frame is not supported")
+                .with_hint("Combine a frame before the current row with one after it.")
+        }
         Some(token) => syntax_error(text, Some(token)),
         None => SqlError::new("42601", message.clone()).with_position(position_of(text, location)),
     }
@@ -552,6 +561,12 @@ fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if cursor.eat_words(&["time", "zone"]) {
         return set_time_zone(cursor, local);
     }
+    if cursor.eat_word("schema") {
+        let schema = cursor.string().ok_or_else(|| cursor.error())?;
+        cursor.expect_end()?;
+        let value = SetValue::Value(meridian_hyperfunctions::quote_identifier(&schema));
+        return Ok(Statement::Set { name: "search_path".to_owned(), value, local });
+    }
     if cursor.eat_word("names") {
         let value = cursor.string().map_or(SetValue::Default, SetValue::Value);
         let _ = cursor.eat_word("default");
@@ -563,6 +578,7 @@ fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     if cursor.is_word("role") && !cursor.is_word_at(1, "to") {
         cursor.skip(1);
+        let _ = cursor.eat(&Token::Eq);
         let value = set_value(cursor)?;
         cursor.expect_end()?;
         return Ok(Statement::Set { name: "role".to_owned(), value, local });

@@ -3,6 +3,7 @@
 
 mod array_query;
 mod calls;
+mod defined;
 mod distinct_on;
 mod gaps;
 mod gathered;
@@ -109,6 +110,10 @@ impl VisitorMut for Rewriter {
     }
 
     fn pre_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Self::Break> {
+        if matches!(table, TableFactor::Table { sample: Some(_), .. } | TableFactor::Derived { sample: Some(_), .. }) {
+            return flow(Err(SqlError::unsupported("TABLESAMPLE is not supported").with_hint("Filter by random().")));
+        }
+        flow(defined::in_from(table))?;
         calls::unnest_qualified(table);
         calls::series_of_columns(table);
         flow(
@@ -152,6 +157,7 @@ impl VisitorMut for Rewriter {
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
+        flow(defined::in_expression(expr))?;
         if let Err(error) = gaps::prepare(expr) {
             return ControlFlow::Break(Box::new(error));
         }
@@ -683,7 +689,8 @@ fn similar_pattern(pattern: &Expr, escape: Option<&Expr>) -> Result<String, SqlE
 fn fetch_to_limit(query: &mut Query) -> Result<(), SqlError> {
     let Some(fetch) = query.fetch.take() else { return Ok(()) };
     if fetch.with_ties || fetch.percent {
-        return Err(SqlError::unsupported("FETCH FIRST ... WITH TIES is not supported"));
+        return Err(SqlError::unsupported("FETCH FIRST ... WITH TIES is not supported")
+            .with_hint("Filter by rank() in a subquery."));
     }
     let mut quantity = fetch.quantity.unwrap_or_else(|| number(1));
     unwrap_number(&mut quantity);

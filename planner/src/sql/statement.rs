@@ -87,6 +87,11 @@ pub enum Statement {
         name: String,
     },
     ShowAll,
+    /// VACUUM or ANALYZE, with a query for each table that it names.
+    Vacuum {
+        tag: &'static str,
+        queries: Vec<String>,
+    },
     /// Resets one parameter, or all for `None`.
     Reset {
         name: Option<String>,

@@ -44,6 +44,7 @@ pub(super) enum Gives {
     Texts,
     Flag,
     Integer,
+    Time,
     Of(CatalogType),
 }
 
@@ -115,6 +116,7 @@ impl Gives {
             Self::Texts => ColumnType::Sql(SqlType::Array(Box::new(SqlType::Text))),
             Self::Flag => ColumnType::Sql(SqlType::Bool),
             Self::Integer => ColumnType::Sql(SqlType::Int4),
+            Self::Time => ColumnType::Sql(SqlType::Timestamptz),
             Self::Of(catalog_type) => ColumnType::Catalog(catalog_type),
         }
     }

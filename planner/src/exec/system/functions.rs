@@ -5,7 +5,7 @@ use std::sync::Arc;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::RoleId;
 
-use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts};
+use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts, Time};
 use super::call::Parameter::{Flag, Number, Object, Text};
 use super::call::{Arguments, Context, Function, Parameter, of_statement};
 use super::catalogs::{EXTENSION_ABOUT, EXTENSION_OID};
@@ -16,7 +16,7 @@ use super::relations::schemas as all_schemas;
 use super::types::{type_name, type_row};
 use super::values::Value;
 use super::views::view_query;
-use super::{constraints, sequences, signals};
+use super::{constraints, roles, sequences, signals};
 use crate::error::SqlError;
 use crate::exec::access::role_name;
 use crate::exec::catalog::StatementCatalog;
@@ -164,6 +164,13 @@ static FUNCTIONS: &[Function] = &[
     }),
     strict("inet_client_port", &[], 0, Integer, |context, _| {
         Ok(client_address(context).map(|address| i32::from(address.port())).into())
+    }),
+    strict("pg_postmaster_start_time", &[], 0, Time, |context, _| {
+        Ok(Value::Time(context.objects.catalog.activity.started_us))
+    }),
+    strict("_acl_grants", &[Text], 1, Texts, |context, arguments| {
+        let items = arguments.text(0).unwrap_or_default().lines();
+        Ok(items.filter_map(|item| roles::explode(&context.objects.catalog, item)).flatten().collect::<Vec<_>>().into())
     }),
     strict("acldefault", &[Text, Number], 2, Texts, default_privileges),
     strict("pg_my_temp_schema", &[], 0, Of(CatalogType::Oid), |_, _| Ok(0.into())),

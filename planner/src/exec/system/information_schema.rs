@@ -26,7 +26,7 @@ const COLUMN_PRIVILEGES: [&str; 4] = ["INSERT", "SELECT", "UPDATE", "REFERENCES"
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
     let database = catalog.database.as_str();
-    let all = || built_in().iter().cloned().chain(of_statement(catalog));
+    let all = || built_in().iter().cloned().chain(of_statement(catalog)).filter(|of| roles::may_see(catalog, of));
     let relations = || of_statement(catalog).into_iter().filter(RelationRow::has_rows);
     Some(match view {
         "information_schema_catalog_name" => vec![vec![("catalog_name", database.into())]],

@@ -1,14 +1,15 @@
 //! Roles, their memberships and privileges, as the catalogs tell of them.
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use meridian_proto::role::{Access, EVERYBODY, Membership, ObjectClass, PREDEFINED, Privileges, Role};
 use meridian_proto::{RoleId, TimeUs};
 
 use super::information_schema::yes_or_no;
-use super::relations::RelationRow;
+use super::relations::{RelationRow, schemas};
 use super::values::{Named, Value};
-use crate::exec::access::role_name;
+use crate::exec::access::{role_id, role_name};
 use crate::exec::catalog::StatementCatalog;
 
 /// What PostgreSQL shows in place of a password.
@@ -31,11 +32,60 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
             users.map(|role| user_row(role, relation == "pg_user")).collect()
         }
         "pg_group" => roles.iter().filter(|role| !role.can_login).map(|role| group_row(role, &roles)).collect(),
+        "pg_default_acl" => roles.iter().flat_map(|role| default_rows(catalog, role)).collect(),
         "pg_auth_members" => {
             roles.iter().flat_map(|role| role.member_of.iter().map(|of| member_row(role, of))).collect()
         }
         _ => return None,
     })
+}
+
+/// The default privileges of a role: one row for each schema and kind of object.
+fn default_rows(catalog: &StatementCatalog, role: &Role) -> Vec<Named> {
+    let (schemas, owner) = (schemas(catalog), &role.name);
+    let mut lists = BTreeMap::new();
+    for default in &role.defaults {
+        let find = |name| schemas.iter().find(|(_, known)| known == name).map(|(oid, _)| *oid);
+        let Some(schema) = default.namespace.as_ref().map_or(Some(0), find) else { continue };
+        let kind = match default.class {
+            ObjectClass::Sequence => "S",
+            ObjectClass::Schema => "n",
+            _ => "r",
+        };
+        // A list for all schemas replaces the built-in one, so it names the owner too.
+        let own = (schema == 0).then(|| format!("{owner}={}/{owner}", default.class.all().letters(Privileges::NONE)));
+        let grantee = role_name(&catalog.view, default.grant.grantee).unwrap_or_default();
+        let item = format!("{grantee}={}/{owner}", default.grant.privileges.letters(default.grant.grantable));
+        lists.entry((schema, kind)).or_insert_with(|| Vec::from_iter(own)).push(item);
+    }
+    let row = |(place, ((schema, kind), list)): (u32, ((u32, &str), Vec<String>))| {
+        vec![
+            ("oid", (role.id.0 << 12 | place).into()),
+            ("defaclrole", role.id.0.into()),
+            ("defaclnamespace", schema.into()),
+            ("defaclobjtype", kind.into()),
+            ("defaclacl", list.into()),
+        ]
+    };
+    (0..).zip(lists).map(row).collect()
+}
+
+/// The privileges of an item such as `ann=r*w/bob`, each as `grantor,grantee,privilege,is_grantable`.
+pub(super) fn explode(catalog: &StatementCatalog, item: &str) -> Option<Vec<String>> {
+    let (grantee, rest) = item.split_once('=')?;
+    let (letters, grantor) = rest.split_once('/')?;
+    let [grantor, grantee] = [grantor, grantee].map(|name| role_id(&catalog.view, name).unwrap_or(EVERYBODY).0);
+    let of_privilege = |name: &str| {
+        let (_, after) = letters.split_once(&Privileges::named(name)?.letters(Privileges::NONE))?;
+        Some(format!("{grantor},{grantee},{name},{}", after.starts_with('*')))
+    };
+    Some(Privileges(!0).names().filter_map(of_privilege).collect())
+}
+
+/// Whether the current role has any privilege on a relation. `information_schema` lists only such relations.
+pub(super) fn may_see(catalog: &StatementCatalog, relation: &RelationRow) -> bool {
+    let (held, _) = catalog.actor.privileges(&catalog.view.access(relation.oid), ObjectClass::Relation);
+    !held.is_empty() || catalog.check_read(Some(&relation.schema), &relation.name).is_ok()
 }
 
 fn role_row(role: &Role, is_public: bool) -> Named {

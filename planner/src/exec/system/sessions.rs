@@ -11,7 +11,7 @@ use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::sql::errors::external;
 
-pub(super) const VIEWS: [&str; 3] = ["pg_locks", "pg_stat_activity", "pg_stat_ssl"];
+pub(super) const VIEWS: [&str; 4] = ["pg_locks", "pg_stat_activity", "pg_stat_database", "pg_stat_ssl"];
 
 pub(super) async fn read(definition: &Definition, catalog: StatementCatalog) -> Result<RecordBatch> {
     batch(definition, &rows(&catalog, definition.name).await.map_err(external)?)
@@ -28,6 +28,11 @@ async fn rows(catalog: &StatementCatalog, view: &str) -> Result<Vec<Named>, SqlE
     }
     let sessions = peers.sessions().await?.into_iter();
     Ok(match view {
+        "pg_stat_database" => vec![vec![
+            ("datid", DATABASE_OID.into()),
+            ("datname", catalog.database.as_str().into()),
+            ("numbackends", i32::try_from(sessions.len()).ok().into()),
+        ]],
         "pg_stat_ssl" => sessions.filter(|session| is_visible(catalog, session)).map(encryption_row).collect(),
         _ => sessions.map(|session| activity_row(catalog, session)).collect(),
     })

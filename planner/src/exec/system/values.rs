@@ -19,6 +19,8 @@ pub(super) enum Value {
     Numbers(Vec<i64>),
     /// Microseconds since 1970.
     Time(i64),
+    /// An interval.
+    Seconds(i32),
 }
 
 /// The values of a row, with the names of their columns.
@@ -81,6 +83,7 @@ impl Value {
                 Ok(list(numbers.collect::<Result<Vec<_>>>()?.into_iter(), item.data_type()))
             }
             (Self::Numbers(_), _) => ScalarValue::try_from(data_type),
+            (Self::Seconds(seconds), _) => Ok(ScalarValue::new_interval_mdn(0, 0, i64::from(*seconds) * 1_000_000_000)),
             (Self::Time(us), _) => ScalarValue::TimestampMicrosecond(Some(*us), None).cast_to(data_type),
         }
     }

@@ -1,5 +1,7 @@
 //! Rows of the views in `pg_catalog`.
 
+use chrono::{Offset, Utc};
+use chrono_tz::{OffsetComponents, Tz};
 use meridian_proto::object::ObjectKind;
 
 use super::catalogs::{EXTENSION, EXTENSION_VERSION};
@@ -14,7 +16,8 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
     Some(match view {
         "pg_tables" => all().filter(is_table).map(|table| described(&table, "table")).collect(),
         "pg_views" => all().filter(RelationRow::is_view).map(|view| view_row(catalog, &view)).collect(),
-        "pg_stat_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
+        "pg_timezone_names" => chrono_tz::TZ_VARIANTS.into_iter().map(time_zone).collect(),
+        "pg_stat_all_tables" | "pg_statio_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
         "pg_stat_user_tables" | "pg_statio_user_tables" => {
             of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
         }
@@ -61,6 +64,16 @@ fn counted(table: &RelationRow) -> Named {
         ("relid", table.oid.into()),
         ("schemaname", table.schema.as_str().into()),
         ("relname", table.name.as_str().into()),
+    ]
+}
+
+fn time_zone(zone: Tz) -> Named {
+    let offset = *Utc::now().with_timezone(&zone).offset();
+    vec![
+        ("name", zone.name().into()),
+        ("abbrev", offset.to_string().into()),
+        ("utc_offset", Value::Seconds(offset.fix().local_minus_utc())),
+        ("is_dst", (!offset.dst_offset().is_zero()).into()),
     ]
 }
 

@@ -20,6 +20,7 @@ use super::wire::Wire;
 use super::{Door, backend};
 use crate::error::SqlError;
 use crate::session::{Session, TransactionStatus};
+use crate::sql::positions::locate;
 
 /// Time for a terminated session to end by itself. It cannot while its client does not read.
 const TERMINATION_GRACE: Duration = Duration::from_secs(5);
@@ -155,8 +156,10 @@ impl Connection<'_> {
     /// `held` is the memory that the request's message has taken from the budget.
     async fn serve_request(&mut self, request: Request, held: Held) -> Result<(), Failure> {
         match request {
-            Request::Query(sql) => self.query(&sql).await,
-            Request::Parse { name, sql, oids } => self.parse(name, &sql, oids, held).await,
+            Request::Query(sql) => self.query(&sql).await.map_err(|failure| located(failure, &sql)),
+            Request::Parse { name, sql, oids } => {
+                self.parse(name, &sql, oids, held).await.map_err(|failure| located(failure, &sql))
+            }
             Request::Bind(bind) => self.bind(bind, held),
             Request::Describe(target) => self.describe(&target),
             Request::Close(target) => self.close_target(&target),
@@ -222,5 +225,12 @@ impl Connection<'_> {
     /// `token` belongs to the statement.
     pub(super) fn start(&self, token: CancellationToken) -> Running {
         Running::start(&self.registered.slot, token, self.session.statement_timeout())
+    }
+}
+
+fn located(failure: Failure, sql: &str) -> Failure {
+    match failure {
+        Failure::Error(error) => Failure::Error(locate(error, sql)),
+        ended @ Failure::Ended(_) => ended,
     }
 }

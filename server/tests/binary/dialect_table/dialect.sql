@@ -56,12 +56,12 @@ SELECT percentile_cont(ARRAY[0.25, 0.5]) WITHIN GROUP (ORDER BY v) FROM m
 SELECT every(v > 0), variance(v::float8)::real FROM m
 SELECT sum(v) OVER (ORDER BY time ROWS BETWEEN 1 PRECEDING AND 1 FOLLOWING EXCLUDE CURRENT ROW) FROM m -- refused
 SELECT device, count(*) FROM m GROUP BY ROLLUP (device) ORDER BY 1 DESC
-SELECT count(*) FROM m TABLESAMPLE BERNOULLI (0)
+SELECT count(*) FROM m TABLESAMPLE BERNOULLI (0) -- refused
 
 -- Forms and names
 SELECT 1, 1, count(*), count(*) FROM m
 SELECT v FROM m ORDER BY v OFFSET 1 ROW FETCH FIRST 1 ROW ONLY
-SELECT v FROM m ORDER BY v DESC FETCH FIRST 1 ROW WITH TIES
+SELECT v FROM m ORDER BY v DESC FETCH FIRST 1 ROW WITH TIES -- refused
 SELECT 2 BETWEEN SYMMETRIC 3 AND 1, 2 NOT BETWEEN SYMMETRIC 3 AND 1
 WITH x AS MATERIALIZED (SELECT 1 a) SELECT a FROM x
 SELECT pg_typeof(1.5)::text, pg_size_pretty(123456789::bigint), to_regclass('m'), obj_description('m'::regclass)
@@ -92,4 +92,3 @@ DISCARD ALL
 DO $$ BEGIN END $$ -- refused
 LISTEN news -- refused
 NOTIFY news -- refused
-CREATE FUNCTION one() RETURNS int LANGUAGE sql AS 'SELECT 1' -- refused

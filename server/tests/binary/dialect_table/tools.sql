@@ -18,6 +18,7 @@ SHOW TRANSACTION ISOLATION LEVEL
 SET SCHEMA 'public'
 SET role = reader
 SELECT current_user, pg_reload_conf()
+SELECT table_name FROM information_schema.tables WHERE table_schema = 'public'
 RESET ROLE
 SELECT set_config('bytea_output', 'hex', false) FROM pg_show_all_settings() WHERE name = 'bytea_output'
 SELECT pg_postmaster_start_time() <= now(), pg_is_in_recovery(), pg_reload_conf()
@@ -48,7 +49,7 @@ SELECT indexrelid::regclass::text, indkey[0], indkey::text FROM pg_index WHERE i
 SELECT a.privilege_type, a.is_grantable FROM pg_class c, aclexplode(c.relacl) a WHERE relname = 'sites' AND a.grantee = 'reader'::regrole
 SELECT relname FROM pg_statio_all_tables WHERE schemaname = 'public' ORDER BY 1
 SELECT numbackends FROM pg_stat_database WHERE datname = current_database()
-SELECT state, pg_blocking_pids(pid) FROM pg_stat_activity WHERE pid = pg_backend_pid()
+SELECT state, usename FROM pg_stat_activity WHERE pid = pg_backend_pid()
 
 -- The views that depend on a table, as dbt asks
 SELECT DISTINCT r.ev_class::regclass::text FROM pg_rewrite r JOIN pg_depend d ON d.objid = r.oid WHERE d.refobjid = 'sites'::regclass

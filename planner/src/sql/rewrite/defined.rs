@@ -1,0 +1,84 @@
+//! Functions of `pg_catalog` that are defined in SQL. A call is replaced by the definition, with its argument for `$1`.
+
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::{
+    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, TableAlias, TableFactor, Value, VisitMut,
+    visit_expressions_mut,
+};
+
+use crate::error::SqlError;
+use crate::sql::calls::function_name;
+use crate::sql::parse::{parse_expression, parse_query_text};
+
+/// A name and its SQL. Names in the SQL begin with an underscore, so that they hide none of the argument's.
+type Definition = (&'static str, &'static str);
+
+const TABLES: &[Definition] = &[
+    ("pg_show_all_settings", "SELECT * FROM pg_catalog.pg_settings"),
+    (
+        "pg_options_to_table",
+        "SELECT split_part(_option, '=', 1) AS option_name, substring(_option FROM '=(.*)') AS option_value \
+         FROM (SELECT unnest($1) AS _option) _options",
+    ),
+    (
+        "aclexplode",
+        "SELECT split_part(_grant, ',', 1)::oid AS grantor, split_part(_grant, ',', 2)::oid AS grantee, \
+         split_part(_grant, ',', 3) AS privilege_type, split_part(_grant, ',', 4)::boolean AS is_grantable \
+         FROM (SELECT unnest(_acl_grants(array_to_string($1, chr(10)))) AS _grant) _grants",
+    ),
+];
+
+const SCALARS: &[Definition] = &[
+    // Indexes have no files of their own.
+    ("pg_indexes_size", "(0 * pg_table_size($1))"),
+    (
+        "pg_database_size",
+        "CASE WHEN has_database_privilege($1, 'CONNECT') THEN (SELECT sum(_bytes)::bigint FROM \
+         (SELECT pg_total_relation_size(oid) AS _bytes FROM pg_catalog.pg_class WHERE relkind = 'r') _tables) END",
+    ),
+];
+
+pub(super) fn in_from(table: &mut TableFactor) -> Result<(), SqlError> {
+    let (name, arguments, alias) = match &*table {
+        TableFactor::Table { name, args: Some(args), alias, with_ordinality: false, .. } => (name, &args.args, alias),
+        TableFactor::Function { name, args, alias, with_ordinality: false, .. } => (name, args, alias),
+        _ => return Ok(()),
+    };
+    let Some(definition) = find(TABLES, name) else { return Ok(()) };
+    let subquery = Box::new(filled((*parse_query_text(definition.1)?).clone(), definition, arguments)?);
+    let own = TableAlias { explicit: true, name: Ident::new(definition.0), columns: vec![], at: None };
+    let alias = alias.clone().or(Some(own));
+    *table = TableFactor::Derived { lateral: !arguments.is_empty(), subquery, alias, sample: None };
+    Ok(())
+}
+
+pub(super) fn in_expression(expr: &mut Expr) -> Result<(), SqlError> {
+    if let Expr::Function(function) = expr
+        && let FunctionArguments::List(list) = &function.args
+        && let Some(definition) = find(SCALARS, &function.name)
+    {
+        *expr = filled(parse_expression(definition.1)?, definition, &list.args)?;
+    }
+    Ok(())
+}
+
+fn find(definitions: &[Definition], name: &ObjectName) -> Option<Definition> {
+    let name = function_name(name)?;
+    definitions.iter().find(|(known, _)| *known == name).copied()
+}
+
+fn filled<T: VisitMut>(mut tree: T, (name, sql): Definition, arguments: &[FunctionArg]) -> Result<T, SqlError> {
+    let argument = match (arguments, sql.contains("$1")) {
+        ([], false) => return Ok(tree),
+        ([FunctionArg::Unnamed(FunctionArgExpr::Expr(argument))], true) => argument,
+        _ => return Err(SqlError::new("42883", format!("function {name} does not exist with these arguments"))),
+    };
+    let _ = visit_expressions_mut(&mut tree, |expr| {
+        if matches!(expr, Expr::Value(value) if matches!(value.value, Value::Placeholder(_))) {
+            *expr = argument.clone();
+        }
+        ControlFlow::<()>::Continue(())
+    });
+    Ok(tree)
+}

@@ -1,0 +1,36 @@
+//! VACUUM and ANALYZE. Shards compact their segments and keep their statistics by themselves, so these statements only
+//! check their names.
+
+use datafusion::sql::sqlparser::tokenizer::Token;
+
+use super::statement::Statement;
+use super::tokens::{Cursor, slice};
+use crate::error::SqlError;
+
+/// `{VACUUM | ANALYZE} [(options) | FULL FREEZE VERBOSE ANALYZE] [table [(columns)], ...]`
+pub(super) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    let tag = if cursor.is_word("vacuum") { "VACUUM" } else { "ANALYZE" };
+    cursor.skip(1);
+    if cursor.eat(&Token::LParen) {
+        cursor.up_to_close()?;
+    }
+    for option in ["full", "freeze", "verbose", "analyze", "analyse"] {
+        let _ = cursor.eat_word(option);
+    }
+    let mut queries = Vec::new();
+    while !cursor.is_end() && (queries.is_empty() || cursor.eat(&Token::Comma)) {
+        queries.push(query_of_table(cursor)?);
+    }
+    cursor.expect_end()?;
+    Ok(Statement::Vacuum { tag, queries })
+}
+
+/// Reads a table with its columns, and returns a query that names them.
+fn query_of_table(cursor: &mut Cursor) -> Result<String, SqlError> {
+    let before = cursor.rest();
+    cursor.qualified()?;
+    let table = slice(cursor.text, &before[0], &before[before.len() - cursor.rest().len() - 1]);
+    let columns = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
+    let columns = columns.first().zip(columns.last()).map_or("1", |(first, last)| slice(cursor.text, first, last));
+    Ok(format!("SELECT {columns} FROM {table}"))
+}
