@@ -10,6 +10,8 @@ pub(crate) mod source;
 pub(crate) mod remote_scan;
 pub(crate) mod table;
 
+pub(crate) mod origins;
+
 pub(crate) mod access;
 pub(crate) mod catalog;
 pub(crate) mod catalog_functions;

@@ -266,6 +266,9 @@ impl Settings {
     }
 
     fn find(&self, key: &str) -> Option<String> {
+        if self.transaction.is_none() && key.starts_with("transaction_") && BY_NAME.contains_key(key) {
+            return self.find(&format!("default_{key}"));
+        }
         let set = self.current.get(key).or_else(|| self.start.get(key));
         let value = set.cloned().or_else(|| BY_NAME.get(key).map(|d| d.default.to_owned()))?;
         Some(match BY_NAME.get(key).map(|d| d.kind) {

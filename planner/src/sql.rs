@@ -5,7 +5,7 @@
 mod missing;
 
 pub(crate) mod errors;
-mod tokens;
+pub(crate) mod tokens;
 
 pub(crate) mod cut;
 pub(crate) mod statement;
@@ -26,6 +26,8 @@ pub mod roles;
 mod savepoints;
 pub mod table_change;
 mod vacuum;
+mod aliases;
+mod awaited_sorts;
 
 pub(crate) mod calls;
 pub(crate) mod parse;

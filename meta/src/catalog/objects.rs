@@ -93,6 +93,14 @@ impl Catalog {
         let Some(Object { name, kind: ObjectKind::Sequence(sequence), .. }) = object else {
             return Err(Refusal::catalog("42P01", "the sequence does not exist any more"));
         };
+        if count == 0 {
+            let (first, count) = sequence.next.map_or((0, 0), |next| (next, 1));
+            return Ok(Reply::Sequence(meridian_proto::object::SequenceRange {
+                first,
+                count,
+                increment: sequence.increment,
+            }));
+        }
         match sequence.take(count) {
             Some(range) => Ok(Reply::Sequence(range)),
             None => {

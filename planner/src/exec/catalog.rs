@@ -249,7 +249,7 @@ impl Relations for StatementCatalog {
             return information_table(self, name);
         }
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        self.provider(self.resolve(&name)?)
+        self.resolve(&name).map_or_else(|| system::sequence_table(self, &name), |found| self.provider(found))
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Option<View> {

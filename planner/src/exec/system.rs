@@ -16,12 +16,15 @@ mod constraints;
 mod information_schema;
 pub(crate) mod keywords;
 mod roles;
+mod sequence_state;
 mod sequences;
 mod sessions;
 mod signals;
 mod views;
 
 mod objects;
+
+mod dependencies;
 
 mod call;
 mod functions;
@@ -42,6 +45,7 @@ pub(crate) use catalogs::EXTENSION;
 pub(crate) use functions::find as find_function;
 pub(crate) use keywords::{KEYWORDS, keywords};
 pub(crate) use objects::StatementObjects;
+pub(crate) use sequence_state::sequence_table;
 
 /// Whether a name without a schema is a relation of `pg_catalog`, which is searched before all other schemas.
 pub(crate) fn is_system_name(name: &str) -> bool {
@@ -69,7 +73,9 @@ fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<Recor
     } else {
         catalogs::rows(catalog, definition.name).or_else(|| views::rows(catalog, definition.name))
     };
-    Ok(vec![constant(definition)?, batch(definition, &rows.unwrap_or_default())?])
+    let mut rows = rows.unwrap_or_default();
+    rows.extend(dependencies::rows(catalog, definition.name));
+    Ok(vec![constant(definition)?, batch(definition, &rows)?])
 }
 
 /// Rows that are the same in every cluster. They are computed once.

@@ -69,7 +69,7 @@ impl TableReader {
 /// A table for the queries of one statement.
 #[derive(Debug)]
 pub(crate) struct MeridianTable {
-    table: Arc<Table>,
+    pub(super) table: Arc<Table>,
     schema: SchemaRef,
     reader: TableReader,
 }

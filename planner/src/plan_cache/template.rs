@@ -20,6 +20,7 @@ use crate::error::SqlError;
 use crate::exec::catalog::{Found, StatementCatalog};
 use crate::exec::fill::{check_may_be_kept, fill};
 use crate::exec::open_scan::{Filling, OpenCatalog, OpenScanExec};
+use crate::exec::origins::traced_columns;
 use crate::exec::rules::first_rows::first_rows;
 use crate::exec::rules::push_down::for_shards;
 use crate::outcome::OutputColumn;
@@ -29,7 +30,7 @@ use crate::sql::environment::Environment;
 use crate::sql::functions::convert::reads_times;
 use crate::sql::holes::{Hole, Opening, holes_as_functions};
 use crate::sql::parse::parse_query_text;
-use crate::sql::plan::{Planning, output_columns};
+use crate::sql::plan::Planning;
 use crate::sql::statement::Name;
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
@@ -217,7 +218,7 @@ fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<A
     check_texts(&opened.plan)?;
     let plan = planning.analyze(opened.plan)?;
     check_times(&plan)?;
-    let columns = output_columns(&plan)?;
+    let columns = traced_columns(&plan)?;
     let logical = holes_as_functions(planning.optimize(plan)?)?;
     drop(planning);
     let size_bytes = size_of_plan(asked, &logical)?;

@@ -62,8 +62,15 @@ fn is_role(name: &str) -> bool {
 fn apply(settings: &mut Settings, name: &str, value: &SetValue, local: bool) -> Result<(), SqlError> {
     match value {
         SetValue::Default => settings.reset(name, local),
-        SetValue::Value(value) => settings.set(name, value, local).map(|_| ()),
+        // Only a list of names keeps the quotes of its identifiers.
+        SetValue::Value(value) if name == "search_path" => settings.set(name, value, local).map(drop),
+        SetValue::Value(value) => settings.set(name, unquoted(value), local).map(drop),
     }
+}
+
+fn unquoted(value: &str) -> &str {
+    let inner = value.strip_prefix('"').and_then(|rest| rest.strip_suffix('"'));
+    inner.filter(|inner| !inner.contains('"')).unwrap_or(value)
 }
 
 pub(super) fn show_columns(name: &str) -> Vec<OutputColumn> {

@@ -22,6 +22,7 @@ use crate::exec::catalog::{NamedTables, Overlay, PUBLIC, StatementCatalog};
 use crate::exec::explain::{Measured, explain_json, explain_text};
 use crate::exec::heavy::stoppable;
 use crate::exec::open_scan::OpenCatalog;
+use crate::exec::origins::traced_columns;
 use crate::exec::rules::distribute;
 use crate::exec::source::{ClusterSource, FragmentSource, ReadStamp};
 use crate::exec::stream::{cancellable, check, start};
@@ -30,7 +31,7 @@ use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
 use crate::sql::environment::Environment;
 use crate::sql::functions::session::clock_us;
 use crate::sql::parameters::with_places;
-use crate::sql::plan::{Planning, bind, output_columns};
+use crate::sql::plan::{Planning, bind};
 use crate::sql::statement::{ExplainOptions, Query, Statement};
 
 /// Number of times that a query runs at most, if tables change under it.
@@ -267,7 +268,7 @@ impl Session {
             let plan = planning.query(query, &types_of(parameters))?;
             check_parameters(&plan, parameters)?;
             let plan = planning.analyze(bind(plan, parameters)?)?;
-            let columns = output_columns(&plan)?;
+            let columns = traced_columns(&plan)?;
             check(cancel)?;
             (planning.optimize(plan)?, columns)
         };
@@ -360,7 +361,7 @@ fn analyse(
     let typed: Vec<_> = parameters.iter().cloned().map(Some).collect();
     let plan = if parameters.is_empty() { plan } else { planning.query(query, &typed)? };
     let plan = planning.analyze(plan)?;
-    Ok((parameters, output_columns(&plan)?))
+    Ok((parameters, traced_columns(&plan)?))
 }
 
 pub(super) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<SqlType>> {

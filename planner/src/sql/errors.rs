@@ -77,6 +77,12 @@ fn translate_any(error: &(dyn Error + Send + Sync + 'static)) -> SqlError {
     }
 }
 
+/// Whether DataFusion has failed because it took `a.b` for a field of the column `a`.
+pub(super) fn is_field_access(error: &DataFusionError) -> bool {
+    let message = error.to_string();
+    message.contains("Cannot access field at argument") || message.contains("Nested identifiers are not yet supported")
+}
+
 pub(crate) fn canceled() -> SqlError {
     SqlError::new("57014", "canceling statement due to user request")
 }

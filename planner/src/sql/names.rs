@@ -94,6 +94,7 @@ fn figure(expr: &Expr) -> Option<(String, u8)> {
             let inner = else_result.as_deref().and_then(figure).filter(|(_, strength)| *strength > 1);
             inner.or_else(|| Some(("case".to_owned(), 1)))
         }
+        Expr::BinaryOp { op: ast::BinaryOperator::Overlaps, .. } => strong("overlaps"),
         Expr::Array(_) => strong("array"),
         Expr::Tuple(_) | Expr::Struct { .. } => strong("row"),
         Expr::Exists { .. } => strong("exists"),

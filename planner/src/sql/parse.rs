@@ -4,12 +4,14 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 use meridian_proto::SqlType;
 
 use super::alter::alter_table;
 use super::calls::procedure_call;
+use super::catalog_types::CatalogType;
 use super::change;
 use super::copy::parse_copy;
 use super::cursors::{close, declare, fetch};
@@ -172,7 +174,7 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
 pub(super) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
     let dialect = Postgres::for_tokens(tokens.len());
     let mut parser =
-        Parser::new(&dialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(tokens.to_vec());
+        Parser::new(&dialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(with_selects(tokens));
     let statement = parser.parse_statement().map_err(|error| parser_error(text, tokens, &error))?;
     let next = parser.peek_token();
     if next.token != Token::EOF {
@@ -180,6 +182,21 @@ pub(super) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Sta
         return Err(syntax_error(text, token.or(Some(&next))));
     }
     Ok(statement)
+}
+
+/// Spells out `TABLE t` as `SELECT * FROM t` at the start of a query or subquery.
+fn with_selects(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
+    let mut spelt: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
+    for token in tokens {
+        let is_table = matches!(&token.token, Token::Word(word) if word.keyword == Keyword::TABLE);
+        if is_table && spelt.last().is_none_or(|before| before.token == Token::LParen) {
+            let words = [Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")];
+            spelt.extend(words.map(|word| TokenWithSpan::new(word, token.span)));
+        } else {
+            spelt.push(token.clone());
+        }
+    }
+    spelt
 }
 
 /// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
@@ -609,12 +626,19 @@ fn set_time_zone(cursor: &mut Cursor, local: bool) -> Result<Statement, SqlError
         let text = cursor.string().ok_or_else(|| cursor.error())?;
         // `SET TIME ZONE INTERVAL '-08:00' HOUR TO MINUTE`: the words after the text are ignored.
         cursor.skip(cursor.rest().len());
-        SetValue::Value(text)
+        SetValue::Value(hours_east(&text).map_or(text, |hours| hours.to_string()))
     } else {
         set_value(cursor)?
     };
     cursor.expect_end()?;
     Ok(Statement::Set { name: "timezone".to_owned(), value, local })
+}
+
+/// The hours of an interval such as `-08:00`. As the name of a zone, the same text would count westwards.
+fn hours_east(interval: &str) -> Option<f64> {
+    let mut parts = interval.trim().split(':').map(|part| part.parse::<f64>().ok());
+    let (hours, minutes) = (parts.next()??, parts.next()??);
+    Some(hours + (minutes / 60.0).copysign(hours))
 }
 
 /// Parses a single value, or a list, which becomes one text with commas as in PostgreSQL.
@@ -691,7 +715,8 @@ fn parse_types(cursor: &mut Cursor) -> Result<Vec<SqlType>, SqlError> {
     let mut parser = Parser::new(&dialect).with_tokens_with_locations(inner.to_vec());
     let types = parser.parse_comma_separated(Parser::parse_data_type);
     let types = types.map_err(|error| parser_error(cursor.text, inner, &error))?;
-    types.iter().map(sql_type).collect()
+    let is_oid = |of: &ast::DataType| CatalogType::of_cast(of) == Some(CatalogType::Oid);
+    types.iter().map(|of| if is_oid(of) { Ok(SqlType::Int8) } else { sql_type(of) }).collect()
 }
 
 fn parse_arguments(cursor: &mut Cursor) -> Result<Vec<ast::Expr>, SqlError> {

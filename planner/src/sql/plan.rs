@@ -35,11 +35,13 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
 use meridian_proto::types::SQL_TYPE_KEY;
 
+use super::aliases::set_apart;
+use super::awaited_sorts::project_awaited_keys;
 use super::catalog_types::CatalogType;
 use super::comparisons::Comparisons;
 use super::decorrelate::Decorrelate;
 use super::environment::Environment;
-use super::errors::external;
+use super::errors::{external, is_field_access};
 use super::floats::Floats;
 use super::from;
 use super::functions::advisory;
@@ -326,15 +328,26 @@ impl<'a> Planning<'a> {
             Some(plan.schema().fields().iter().map(|field| field.name().clone()).collect())
         };
         let settled = from::settle(query, &columns_of)?;
-        let mut query = rewrite_query(settled.as_ref().unwrap_or(query))?;
+        let rewritten = || rewrite_query(settled.as_ref().unwrap_or(query));
+        match self.rewritten_query(rewritten()?, types) {
+            Err(error) if is_field_access(&error) && self.opening.is_none() => {
+                let mut query = rewritten()?;
+                set_apart(&mut query);
+                Ok(self.rewritten_query(query, types).map_err(|_| error)?)
+            }
+            planned => Ok(planned?),
+        }
+    }
+
+    fn rewritten_query(&self, mut query: ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan> {
         let planner = SqlToRel::new_with_options(self, Self::options());
         let cell = |expr: &ast::Expr| {
             planner.sql_to_expr(expr.clone(), &DFSchema::empty(), &mut Self::planner_context(types)).ok()
         };
-        unify_values(&mut query, &cell)?;
+        unify_values(&mut query, &cell).map_err(external)?;
         let statement = ast::Statement::Query(Box::new(query));
         let mut context = Self::planner_context(types);
-        Ok(planner.sql_statement_to_plan_with_context(statement, &mut context)?)
+        planner.sql_statement_to_plan_with_context(statement, &mut context)
     }
 
     /// Plans an expression over the columns of `schema`.
@@ -377,7 +390,7 @@ impl<'a> Planning<'a> {
     }
 
     pub(crate) fn optimize(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
-        Ok(guard_plan(self.base.optimizer().optimize(plan, self.base, |_, _| {})?)?)
+        Ok(guard_plan(project_awaited_keys(self.base.optimizer().optimize(plan, self.base, |_, _| {})?)?)?)
     }
 
     /// Coerces the types of an expression without columns.

@@ -450,7 +450,6 @@ fn rewrite_function(function: &mut Function) -> Result<(), SqlError> {
 /// Our name of a function that PostgreSQL calls differently.
 fn postgres_name(name: &str) -> Option<String> {
     let known = match name {
-        "gen_random_uuid" => "uuid",
         "every" => "bool_and",
         "variance" => "var_samp",
         "stddev" => "stddev_samp",

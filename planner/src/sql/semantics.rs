@@ -130,6 +130,17 @@ impl Rewrite<'_> {
                 }
                 Ok(Transformed::yes(Expr::AggregateFunction(function)))
             }
+            // DataFusion's min and max compare intervals field by field.
+            Expr::AggregateFunction(mut function)
+                if matches!(function.func.name(), "min" | "max")
+                    && Key::find(&function.params.args[0], schema)? == Some(Key::Interval) =>
+            {
+                let order =
+                    Key::Interval.of(function.params.args[0].clone())?.sort(function.func.name() == "min", false);
+                (function.params.order_by, function.params.distinct) = (vec![order], false);
+                function.func = datafusion::functions_aggregate::first_last::first_value_udaf();
+                Ok(Transformed::yes(Expr::AggregateFunction(function)))
+            }
             // Ordered-set aggregates sort by themselves.
             Expr::AggregateFunction(mut function)
                 if !function.params.distinct && !function.func.supports_within_group_clause() =>
@@ -143,9 +154,12 @@ impl Rewrite<'_> {
             }
             Expr::WindowFunction(mut function) => {
                 let params = &mut function.params;
+                // The offset of a RANGE is added to the interval itself, not to its key.
+                let frame = &params.window_frame;
+                let has_offset = !frame.can_accept_multi_orderby();
                 for expr in params.partition_by.iter_mut().chain(params.order_by.iter_mut().map(|sort| &mut sort.expr))
                 {
-                    if let Some(key @ (Key::Jsonb | Key::Numeric)) = Key::find(expr, schema)? {
+                    if let Some(key) = Key::find(expr, schema)?.filter(|key| *key != Key::Interval || !has_offset) {
                         key.replace(expr)?;
                     }
                 }

@@ -131,13 +131,17 @@ fn defaults(relation: &RelationRow) -> Vec<Named> {
     let default = |column: &ColumnRow| {
         let text = column.default.clone()?;
         Some(vec![
-            ("oid", relation.oid.wrapping_mul(COLUMNS_MAX + 1).wrapping_add_signed(column.number.into()).into()),
+            ("oid", default_oid(relation, column).into()),
             ("adrelid", relation.oid.into()),
             ("adnum", column.number.into()),
             ("adbin", text.into()),
         ])
     };
     relation.columns.iter().filter_map(default).collect()
+}
+
+pub(super) fn default_oid(relation: &RelationRow, column: &ColumnRow) -> u32 {
+    relation.oid.wrapping_mul(COLUMNS_MAX + 1).wrapping_add_signed(column.number.into())
 }
 
 fn namespace(catalog: &StatementCatalog, (oid, name): &(u32, String)) -> Named {

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use datafusion::logical_expr::ScalarUDF;
+use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::RoleId;
 
 use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts, Time};
@@ -23,6 +24,7 @@ use crate::exec::catalog::StatementCatalog;
 use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
 use crate::sql::identifiers::Objects;
+use crate::sql::tokens::{Cursor, tokenize};
 
 /// The catalog function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
@@ -168,6 +170,15 @@ static FUNCTIONS: &[Function] = &[
     strict("pg_postmaster_start_time", &[], 0, Time, |context, _| {
         Ok(Value::Time(context.objects.catalog.activity.started_us))
     }),
+    strict("parse_ident", &[Text, Flag], 1, Texts, |_, arguments| {
+        let text = arguments.text(0).unwrap_or_default();
+        let parts = parts_of_name(text, arguments.flag(1).unwrap_or(true));
+        parts
+            .map(Value::Texts)
+            .map_err(|_| SqlError::new("22023", format!("string is not a valid identifier: \"{text}\"")))
+    }),
+    // No query scans an index.
+    strict("pg_stat_get_numscans", &[Number], 1, Integer, |_, _| Ok(0.into())),
     strict("_acl_grants", &[Text], 1, Texts, |context, arguments| {
         let items = arguments.text(0).unwrap_or_default().lines();
         Ok(items.filter_map(|item| roles::explode(&context.objects.catalog, item)).flatten().collect::<Vec<_>>().into())
@@ -199,6 +210,19 @@ static FUNCTIONS: &[Function] = &[
         found(context, arguments, CatalogType::Regrole)
     }),
 ];
+
+fn parts_of_name(text: &str, is_strict: bool) -> Result<Vec<String>, SqlError> {
+    let tokens = tokenize(text)?;
+    let mut cursor = Cursor::new(text, &tokens);
+    let mut parts = vec![cursor.identifier()?];
+    while cursor.eat(&Token::Period) {
+        parts.push(cursor.identifier()?);
+    }
+    if is_strict {
+        cursor.expect_end()?;
+    }
+    Ok(parts)
+}
 
 fn client_address(context: &Context) -> Option<std::net::SocketAddr> {
     let clients = context.objects.catalog.activity.clients();

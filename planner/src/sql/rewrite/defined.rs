@@ -30,6 +30,7 @@ const TABLES: &[Definition] = &[
 ];
 
 const SCALARS: &[Definition] = &[
+    ("gen_random_uuid", "uuid()::uuid"),
     // Indexes have no files of their own.
     ("pg_indexes_size", "(0 * pg_table_size($1))"),
     (

@@ -42,7 +42,8 @@ def check_adbc():
         assert connection.adbc_get_table_schema("arrow").types == table.schema.types
         objects = connection.adbc_get_objects(catalog_filter="meridian", db_schema_filter="public", table_name_filter="arrow")
         [found] = objects.read_all().to_pylist()[0]["catalog_db_schemas"][0]["db_schema_tables"]
-        assert [column["column_name"] for column in found["table_columns"]] == list(columns)
+        names = {column["ordinal_position"]: column["column_name"] for column in found["table_columns"]}
+        assert names == dict(enumerate(columns, 1))
 
 
 def check_polars():

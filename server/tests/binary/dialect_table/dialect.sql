@@ -20,6 +20,8 @@ SELECT interval '1 day' * 2.5, interval '1 month' / 2
 SELECT interval '1 day' < interval '25 hours', interval '1 day' = interval '24 hours'
 SELECT i FROM (VALUES (interval '25 hours'), ('1 day'), ('1 month'), ('31 days')) t (i) ORDER BY i
 SELECT max(i), count(DISTINCT i) FROM (VALUES (interval '25 hours'), ('1 day'), ('24 hours')) t (i)
+SELECT rank() OVER (ORDER BY i) FROM (VALUES (interval '25 hours'), ('1 day')) t (i) ORDER BY i
+SELECT device, min(d % 2 * interval '1 h'), max(time - '2024-01-01Z') FROM m GROUP BY 1 ORDER BY 1
 SELECT interval 'P1DT2H', interval '1 year 2 mons 3 days', interval '60.000s', interval '5m'
 SELECT time, time + interval '0.5 s' FROM m ORDER BY 1
 SELECT 'infinity'::timestamptz, '-infinity'::timestamp < '2000-01-01', isfinite('infinity'::date)
@@ -39,7 +41,7 @@ SELECT * FROM jsonb_each_text('{"a": 1, "b": "x"}')
 SELECT 'abc' SIMILAR TO '(a|b)%', 'abc' SIMILAR TO 'a', 'a_' LIKE 'a/_' ESCAPE '/'
 SELECT '\x6869'::bytea, encode('\x6800'::bytea, 'escape')
 SELECT U&'d\0061t', E'a\tb', $x$'$x$, format('%I %L', 'A', 'b')
-SELECT gen_random_uuid() LIMIT 0
+SELECT gen_random_uuid(), 'a' || gen_random_uuid() LIMIT 0
 SELECT 'a' OPERATOR(pg_catalog.~) 'a' COLLATE pg_catalog.default
 
 -- Numbers
@@ -63,6 +65,7 @@ SELECT 1, 1, count(*), count(*) FROM m
 SELECT v FROM m ORDER BY v OFFSET 1 ROW FETCH FIRST 1 ROW ONLY
 SELECT v FROM m ORDER BY v DESC FETCH FIRST 1 ROW WITH TIES -- refused
 SELECT 2 BETWEEN SYMMETRIC 3 AND 1, 2 NOT BETWEEN SYMMETRIC 3 AND 1
+TABLE m ORDER BY 1
 WITH x AS MATERIALIZED (SELECT 1 a) SELECT a FROM x
 SELECT pg_typeof(1.5)::text, pg_size_pretty(123456789::bigint), to_regclass('m'), obj_description('m'::regclass)
 SELECT pg_sleep(0)::text, inet_server_addr() IS NOT NULL, inet_client_port() > 0

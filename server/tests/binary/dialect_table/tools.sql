@@ -10,6 +10,7 @@ SET TIME ZONE INTERVAL '+02:00' HOUR TO MINUTE
 SELECT timestamptz '2024-01-01Z'
 SELECT set_config('statement_timeout', '90s', false)
 SELECT setting, unit, source FROM pg_settings WHERE name = 'statement_timeout'
+SET TIME ZONE "Asia/Tokyo"
 RESET ALL
 SHOW statement_timeout
 SELECT set_config('is_superuser', 'on', false)
@@ -38,6 +39,8 @@ CLOSE held
 SELECT count(*) FROM information_schema.tables WHERE table_name = 'df_settings'
 SELECT relname, relkind, pg_get_expr(relpartbound, oid), pg_get_partkeydef(oid) FROM pg_class WHERE relnamespace = 2200 ORDER BY 1
 SELECT pg_total_relation_size(oid) >= pg_relation_size(oid), pg_indexes_size(oid) >= 0 FROM pg_class WHERE relname = 'sites'
+SELECT relname FROM pg_class WHERE relname = 'sites' ORDER BY pg_total_relation_size(oid) DESC LIMIT 1
+SELECT last_value, is_called, parse_ident('A."b C"') FROM sites_id_seq
 SELECT pg_database_size(current_database()) >= 0, has_database_privilege(current_database(), 'CREATE')
 SELECT tablename, has_any_column_privilege('reader', format('%I.%I', schemaname, tablename), 'select') FROM pg_tables WHERE schemaname = 'public' ORDER BY 1
 SELECT column_name, udt_name, is_nullable, column_default, character_maximum_length, numeric_scale FROM information_schema.columns WHERE table_schema = 'public' ORDER BY table_name, ordinal_position

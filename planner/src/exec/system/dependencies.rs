@@ -1,0 +1,90 @@
+//! Dependencies of views and defaults on relations, by which pg_dump and dbt order their work. As in PostgreSQL, a view
+//! depends through its rule in `pg_rewrite`. The rule has the view's OID.
+
+use std::collections::BTreeSet;
+use std::ops::ControlFlow;
+
+use datafusion::sql::sqlparser::ast::visit_relations;
+use meridian_proto::object::ObjectKind;
+
+use super::catalogs::{PG_CLASS, default_oid};
+use super::objects::StatementObjects;
+use super::relations::of_statement;
+use super::values::Named;
+use crate::exec::catalog::{PUBLIC, StatementCatalog};
+use crate::sql::catalog_types::CatalogType;
+use crate::sql::identifiers::Objects;
+use crate::sql::parse::parse_query_text;
+
+const PG_ATTRDEF: u32 = 2604;
+const PG_REWRITE: u32 = 2618;
+
+pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
+    match relation {
+        "pg_rewrite" => {
+            let views = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::View(_)));
+            views.map(|view| rule(view.oid)).collect()
+        }
+        "pg_depend" => {
+            let objects = StatementObjects::new(catalog.clone());
+            [of_views(&objects), of_defaults(&objects)].concat()
+        }
+        _ => Vec::new(),
+    }
+}
+
+fn rule(view: u32) -> Named {
+    vec![
+        ("oid", view.into()),
+        ("rulename", "_RETURN".into()),
+        ("ev_class", view.into()),
+        ("ev_type", "1".into()),
+        ("ev_enabled", "O".into()),
+        ("is_instead", true.into()),
+    ]
+}
+
+fn of_views(objects: &StatementObjects) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for object in objects.catalog.objects() {
+        let ObjectKind::View(view) = &object.kind else { continue };
+        let Ok(query) = parse_query_text(&view.query) else { continue };
+        let mut used = BTreeSet::new();
+        let _ = visit_relations(&*query, |name| {
+            used.extend(relation_oid(objects, &name.to_string()));
+            ControlFlow::<()>::Continue(())
+        });
+        rows.push(dependency(PG_REWRITE, object.oid, object.oid, "i"));
+        rows.extend(used.into_iter().map(|relation: u32| dependency(PG_REWRITE, object.oid, relation, "n")));
+    }
+    rows
+}
+
+fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
+    let sequence_in = |default: &str| relation_oid(objects, default.split_once("nextval('")?.1.split_once('\'')?.0);
+    let mut rows = Vec::new();
+    for table in of_statement(&objects.catalog) {
+        for column in &table.columns {
+            if let Some(sequence) = column.default.as_deref().and_then(sequence_in) {
+                rows.push(dependency(PG_ATTRDEF, default_oid(&table, column), table.oid, "a"));
+                rows.push(dependency(PG_ATTRDEF, default_oid(&table, column), sequence, "n"));
+            }
+        }
+    }
+    rows
+}
+
+/// Finds a stored name, which may leave out `public` whatever the reader's search path is.
+fn relation_oid(objects: &StatementObjects, name: &str) -> Option<u32> {
+    [format!("{PUBLIC}.{name}"), name.to_owned()].iter().find_map(|name| objects.find(CatalogType::Regclass, name).ok())
+}
+
+fn dependency(class: u32, object: u32, relation: u32, kind: &str) -> Named {
+    vec![
+        ("classid", class.into()),
+        ("objid", object.into()),
+        ("refclassid", PG_CLASS.into()),
+        ("refobjid", relation.into()),
+        ("deptype", kind.into()),
+    ]
+}
