@@ -34,6 +34,7 @@ mod plan_cache;
 mod queries;
 mod random_queries;
 mod refusals;
+mod released;
 mod roles;
 mod schema_changes;
 mod sessions;

@@ -16,6 +16,7 @@ use super::{Output, PATIENCE};
 #[derive(Clone, Debug)]
 pub struct NodeSpec {
     pub role: &'static str,
+    /// Empty for the names that a node gives itself.
     pub name: String,
     pub folder: PathBuf,
     pub join: Vec<String>,
@@ -91,7 +92,10 @@ impl Node {
     pub fn command(&self) -> Command {
         let mut command = binary();
         let [sql, cluster, admin] = &self.ports;
-        command.args(["start", "--json", "--role", self.spec.role, "--name", &self.spec.name]);
+        command.args(["start", "--json", "--role", self.spec.role]);
+        if !self.spec.name.is_empty() {
+            command.args(["--name", &self.spec.name]);
+        }
         command.arg("--data-dir").arg(&self.spec.folder);
         command.args(["--sql-listen", &sql.address(), "--cluster-listen", &cluster.address()]);
         command.args(["--admin-listen", &admin.address(), "--log-filter", "info,openraft=warn"]);

@@ -1,0 +1,50 @@
+//! Data folders that released versions wrote (`tests/released/`) open whole.
+
+use std::fs::File;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use tempfile::TempDir;
+
+use crate::common::{Node, NodeSpec, run};
+
+fn releases() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
+}
+
+/// A node that runs on a copy of the archive's folder `data`.
+fn open(archive: &Path) -> (TempDir, Node) {
+    let folder = tempfile::tempdir().unwrap();
+    let plain = folder.path().join("data.tar");
+    zstd::stream::copy_decode(File::open(archive).unwrap(), File::create(&plain).unwrap()).unwrap();
+    let mut tar = Command::new("tar");
+    tar.arg("-xf").arg(plain).arg("-C").arg(folder.path());
+    assert_eq!(run(tar).code, Some(0));
+    let (name, data) = (String::new(), folder.path().join("data"));
+    let flags = vec!["--shards".to_owned(), "2".to_owned()];
+    let mut node = Node::new(NodeSpec { role: "all", name, folder: data, join: Vec::new(), flags });
+    node.run();
+    node.wait_ready();
+    (folder, node)
+}
+
+fn read(node: &Node, script: &Path) -> String {
+    let mut psql = Command::new("psql");
+    psql.args(["-Xq", "-h", "127.0.0.1", "-U", "meridian", "-p", &node.sql_port().to_string(), "-f"]).arg(script);
+    let output = run(psql);
+    output.stdout + &output.stderr
+}
+
+#[tokio::test]
+async fn every_release_answers_as_it_did_also_after_a_write_and_a_crash() {
+    for release in std::fs::read_dir(releases()).unwrap().map(|entry| entry.unwrap().path()) {
+        let expected = std::fs::read_to_string(release.join("expected.txt")).unwrap();
+        let (_folder, mut node) = open(&release.join("data.tar.zst"));
+        assert_eq!(read(&node, &release.join("read.sql")), expected);
+        node.connect().await.run("UPDATE readings SET note = note WHERE sensor % 2 = 0").await;
+        node.kill();
+        node.run();
+        node.wait_ready();
+        assert_eq!(read(&node, &release.join("read.sql")), expected);
+    }
+}
