@@ -52,10 +52,15 @@ pub(crate) mod holes;
 
 mod decorrelate;
 pub(crate) mod gap_filling;
+mod dependencies;
 mod group_conditions;
+mod multisets;
+mod null_keys;
+mod optimizer;
 mod guards;
 mod lateral_sets;
 pub mod locking;
+mod retype;
 mod numeric_plans;
 mod recursion;
 mod semantics;

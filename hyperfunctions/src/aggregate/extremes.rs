@@ -1,9 +1,10 @@
 //! `max` and `min` of floats in groups. NaN is the greatest value, as in sort orders. DataFusion's own version keeps
-//! NaN or a number, depending on which comes last. All other types are left to DataFusion.
+//! NaN or a number, depending on which comes last. Intervals are compared by their length, and a `char(n)` keeps its
+//! type. All else is left to DataFusion.
 
 use std::cmp::Ordering;
 
-use arrow::datatypes::{ArrowPrimitiveType, DataType, Float32Type, Float64Type};
+use arrow::datatypes::{ArrowPrimitiveType, DataType, FieldRef, Float32Type, Float64Type};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::functions_aggregate::min_max;
 use datafusion::logical_expr::function::AccumulatorArgs;
@@ -12,6 +13,9 @@ use datafusion::logical_expr::{
     Accumulator, AggregateUDFImpl, GroupsAccumulator, ReversedUDAF, SetMonotonicity, Signature, StatisticsArgs,
 };
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_op::PrimitiveGroupsAccumulator;
+use meridian_proto::SqlType;
+
+use super::interval_extremes::IntervalExtreme;
 
 #[derive(Debug, Default, PartialEq, Eq, Hash)]
 pub(crate) struct Max(min_max::Max);
@@ -56,8 +60,12 @@ fn least_of_floats(data_type: &DataType) -> Option<Box<dyn GroupsAccumulator>> {
     }
 }
 
+fn is_interval(args: &AccumulatorArgs) -> bool {
+    *args.return_field.data_type() == SqlType::Interval.arrow()
+}
+
 macro_rules! delegate {
-    ($aggregate:ident, $of_floats:ident) => {
+    ($aggregate:ident, $of_floats:ident, $wanted:expr) => {
         impl AggregateUDFImpl for $aggregate {
             fn name(&self) -> &str {
                 self.0.name()
@@ -71,12 +79,22 @@ macro_rules! delegate {
                 self.0.return_type(types)
             }
 
+            fn return_field(&self, fields: &[FieldRef]) -> Result<FieldRef> {
+                match fields.first().and_then(|field| SqlType::of_field(field)) {
+                    Some(padded @ SqlType::Char(_)) => Ok(padded.field(self.name(), true).into()),
+                    _ => self.0.return_field(fields),
+                }
+            }
+
             fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+                if is_interval(&args) {
+                    return Ok(Box::new(IntervalExtreme::new($wanted, false)));
+                }
                 self.0.accumulator(args)
             }
 
             fn groups_accumulator_supported(&self, args: AccumulatorArgs) -> bool {
-                self.0.groups_accumulator_supported(args)
+                !is_interval(&args) && self.0.groups_accumulator_supported(args)
             }
 
             fn create_groups_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn GroupsAccumulator>> {
@@ -87,6 +105,9 @@ macro_rules! delegate {
             }
 
             fn create_sliding_accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
+                if is_interval(&args) {
+                    return Ok(Box::new(IntervalExtreme::new($wanted, true)));
+                }
                 self.0.create_sliding_accumulator(args)
             }
 
@@ -117,8 +138,8 @@ macro_rules! delegate {
     };
 }
 
-delegate!(Max, greatest_of_floats);
-delegate!(Min, least_of_floats);
+delegate!(Max, greatest_of_floats, Ordering::Greater);
+delegate!(Min, least_of_floats, Ordering::Less);
 
 #[cfg(test)]
 mod tests {

@@ -7,6 +7,7 @@ pub(crate) mod deviations;
 pub(crate) mod numeric_sums;
 pub(crate) mod distinct_sums;
 pub(crate) mod ends;
+mod interval_extremes;
 pub(crate) mod extremes;
 pub(crate) mod gathered;
 pub(crate) mod histogram;

@@ -428,14 +428,16 @@ fn scale_parts(interval: IntervalMonthDayNano, scale: impl Fn(f64) -> f64) -> Op
     Some(IntervalMonthDayNano { months: months_whole, days: days_whole, nanoseconds })
 }
 
+/// The length of an interval in nanoseconds, with months of 30 days.
+pub(crate) fn interval_key(interval: IntervalMonthDayNano) -> i128 {
+    let days = i128::from(interval.months) * 30 + i128::from(interval.days);
+    days * i128::from(US_PER_DAY) * 1000 + i128::from(interval.nanoseconds)
+}
+
 /// The numbers by which intervals are compared.
 pub(crate) fn interval_keys(intervals: &ArrayRef) -> Result<ArrayRef> {
     let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();
-    let nanoseconds = |interval: IntervalMonthDayNano| {
-        let days = i128::from(interval.months) * 30 + i128::from(interval.days);
-        days * i128::from(US_PER_DAY) * 1000 + i128::from(interval.nanoseconds)
-    };
-    let values: Decimal128Array = intervals.iter().map(|interval| interval.map(nanoseconds)).collect();
+    let values: Decimal128Array = intervals.iter().map(|interval| interval.map(interval_key)).collect();
     Ok(Arc::new(values.with_precision_and_scale(38, 0)?))
 }
 

@@ -75,7 +75,7 @@ impl Walk {
             // DataFusion turns this subquery into a join itself.
             Ok(Transformed::no(subquery))
         })?;
-        plan.data.map_children(|child| self.plan(child).map(Transformed::yes)).data()
+        plan.data.map_children(|child| self.plan(without_idle_lateral(child)?).map(Transformed::yes)).data()
     }
 
     /// Replaces the subqueries of this operator that are not plain. Operators below it are unchanged.
@@ -251,6 +251,16 @@ impl Walk {
         let joined =
             LogicalPlanBuilder::from(left.read()).join_on(partners, join_type, [same(left_number, of_left)])?;
         right.finish(left.finish(select(joined.build()?, schema)?)?)
+    }
+}
+
+/// Removes the mark of LATERAL from a subquery that names no outer column. DataFusion would leave it in the plan.
+fn without_idle_lateral(plan: LogicalPlan) -> Result<LogicalPlan> {
+    match plan {
+        LogicalPlan::Subquery(lateral) if outer_columns(&lateral.subquery)?.is_empty() => {
+            Ok(Arc::unwrap_or_clone(lateral.subquery))
+        }
+        plan => Ok(plan),
     }
 }
 

@@ -105,8 +105,20 @@ impl Dialect for Postgres {
         interval_of_digits(parser).map(Ok).or_else(|| self.prefix_operator(parser))
     }
 
+    fn get_next_precedence(&self, parser: &Parser) -> Option<Result<u8, ParserError>> {
+        if is_isnull(parser) {
+            Some(Ok(self.prec_value(Precedence::Is)))
+        } else {
+            self.like.get_next_precedence(parser)
+        }
+    }
+
     /// Parses IS DISTINCT FROM, whose right side ends before AND and OR. sqlparser would include them.
     fn parse_infix(&self, parser: &mut Parser, left: &Expr, _precedence: u8) -> Option<Result<Expr, ParserError>> {
+        if is_isnull(parser) {
+            parser.advance_token();
+            return Some(Ok(Expr::IsNull(Box::new(left.clone()))));
+        }
         if let Some(between) = eat_between(parser) {
             return Some(self.between(parser, left, between));
         }
@@ -137,7 +149,6 @@ impl Dialect for Postgres {
         supports_unicode_string_literal() -> bool;
         is_reserved_for_identifier(keyword: Keyword) -> bool;
         is_custom_operator_part(ch: char) -> bool;
-        get_next_precedence(parser: &Parser) -> Option<Result<u8, ParserError>>;
         supports_filter_during_aggregation() -> bool;
         supports_group_by_expr() -> bool;
         prec_value(prec: Precedence) -> u8;
@@ -186,4 +197,10 @@ fn interval_of_digits(parser: &mut Parser) -> Option<Expr> {
         data_type: DataType::Interval { fields: None, precision: Some(digits) },
         format: None,
     })
+}
+
+/// Whether the postfix operator ISNULL comes next. sqlparser would take it for the name of the column.
+fn is_isnull(parser: &Parser) -> bool {
+    let Token::Word(word) = &parser.peek_token_ref().token else { return false };
+    word.quote_style.is_none() && word.value.eq_ignore_ascii_case("isnull")
 }

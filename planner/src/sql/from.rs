@@ -7,11 +7,12 @@ mod rows;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Cte, Expr, FunctionArg, FunctionArgExpr, Ident, JoinConstraint, JoinOperator, OrderBy, Query, Select, SetExpr,
-    TableFactor, TableWithJoins, Visit, VisitMut, Visitor, VisitorMut,
+    Cte, Expr, FunctionArg, FunctionArgExpr, Ident, JoinConstraint, JoinOperator, OrderBy, Query, Select, SelectItem,
+    SetExpr, TableFactor, TableWithJoins, Visit, VisitMut, Visitor, VisitorMut,
 };
 
 use super::ddl::identifier;
+use super::names::column_name;
 use super::parse::parse_query_text;
 use crate::error::SqlError;
 
@@ -103,8 +104,26 @@ impl Settler<'_> {
         } else if let Some(with) = &mut query.with {
             (with.cte_tables, with.recursive) = (self.ctes.clone(), self.recursive);
         }
-        (self.columns_of)(&query)
+        (self.columns_of)(&query).or_else(|| written_columns(relation))
     }
+}
+
+/// The column names of a subquery that cannot be planned alone, since it names outer columns. `None` if it has a `*`.
+fn written_columns(relation: &TableFactor) -> Option<Vec<String>> {
+    let TableFactor::Derived { subquery, alias: Some(alias), .. } = relation else { return None };
+    let mut body = subquery.body.as_ref();
+    while let SetExpr::SetOperation { left, .. } = body {
+        body = left;
+    }
+    let name = |(place, item): (usize, &SelectItem)| {
+        let own = match item {
+            SelectItem::UnnamedExpr(expr) => column_name(expr),
+            SelectItem::ExprWithAlias { alias, .. } => identifier(alias),
+            _ => return None,
+        };
+        Some(alias.columns.get(place).map_or(own, |column| identifier(&column.name)))
+    };
+    body.as_select()?.projection.iter().enumerate().map(name).collect()
 }
 
 /// Rewrites the direct subqueries of a SELECT. Each of them rewrites its own subqueries.

@@ -10,23 +10,11 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::Transformed;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction};
 use datafusion::logical_expr::{Expr, Filter, LogicalPlan};
-use datafusion::optimizer::optimizer::Optimizer;
 use datafusion::optimizer::push_down_filter::PushDownFilter;
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 
-/// DataFusion's rules, with [`FilterPushDown`] instead of its own push-down of filters.
-pub(crate) fn optimizer_rules() -> Vec<Arc<dyn OptimizerRule + Send + Sync>> {
-    let mut rules = Optimizer::new().rules;
-    for rule in &mut rules {
-        if rule.name() == PushDownFilter::new().name() {
-            *rule = Arc::new(FilterPushDown::default());
-        }
-    }
-    rules
-}
-
 #[derive(Debug, Default)]
-struct FilterPushDown(PushDownFilter);
+pub(super) struct FilterPushDown(PushDownFilter);
 
 impl OptimizerRule for FilterPushDown {
     fn name(&self) -> &str {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
@@ -13,6 +13,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable, Join, LogicalPlan, LogicalPl
 use datafusion::optimizer::AnalyzerRule;
 
 use super::numerics::{is_exact, is_unlimited, operator, rewrite, value_of};
+use super::retype::retype;
 
 #[derive(Debug)]
 pub(crate) struct Numerics;
@@ -23,7 +24,7 @@ impl AnalyzerRule for Numerics {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(rewrite_plan).data()
+        retype(plan, rewrite_plan)
     }
 }
 
@@ -46,7 +47,7 @@ fn rewrite_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         Ok(rewritten.update_data(|expr| name.restore(expr)))
     })?;
     plan.transformed |= changed;
-    if plan.transformed { plan.map_data(LogicalPlan::recompute_schema) } else { Ok(plan) }
+    Ok(plan)
 }
 
 /// Converts the columns that a join compares as an operator would.

@@ -11,15 +11,16 @@ use std::sync::Arc;
 use arrow::datatypes::{DataType, FieldRef};
 use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result, ScalarValue};
-use datafusion::logical_expr::expr::{Case, Cast, InList, InSubquery, ScalarFunction};
+use datafusion::logical_expr::expr::{Case, Cast, InList, ScalarFunction};
 use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
-use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlanBuilder, Operator, binary_expr};
+use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlanBuilder, Operator, Subquery, binary_expr};
 use meridian_hyperfunctions::arithmetic::numeric_to_double;
 use meridian_hyperfunctions::numerics::{UNLIMITED, numeric_function};
 use meridian_proto::numeric::{Numeric, decode};
 
 use super::floats::unify_arguments;
 use super::functions::untyped::number_as_double;
+use super::keys::Key;
 
 const DIGITS_MAX: i16 = 38;
 
@@ -229,7 +230,8 @@ pub(super) fn rewrite(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<E
         Expr::InList(InList { expr, list, .. }) => {
             unify(&mut std::iter::once(expr.as_mut()).chain(list).collect::<Vec<_>>(), schema)
         }
-        Expr::InSubquery(found) => rewrite_subquery(found, schema)?,
+        Expr::InSubquery(found) => rewrite_subquery(&mut found.expr, &mut found.subquery, schema)?,
+        Expr::SetComparison(set) => rewrite_subquery(&mut set.expr, &mut set.subquery, schema)?,
         Expr::Case(case) => rewrite_case(case, schema),
         Expr::WindowFunction(window) if matches!(window.fun.name(), "lag" | "lead") => {
             // The default value, for rows without a predecessor or successor.
@@ -246,20 +248,33 @@ pub(super) fn rewrite(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<E
     Ok(if changed { Transformed::yes(expr) } else { Transformed::no(expr) })
 }
 
-/// Makes `IN (SELECT ...)` compare by keys if one of the sides has no limits.
-fn rewrite_subquery(found: &mut InSubquery, schema: &DFSchema) -> Result<bool> {
-    let plan = &found.subquery.subquery;
-    let column = plan.schema().field(0).data_type().clone();
-    let wanted = found.expr.get_type(schema)?;
-    if !(is_unlimited(&column) || is_unlimited(&wanted)) || !is_exact(&column) || !is_exact(&wanted) {
-        return Ok(false);
+/// Makes IN, ANY and ALL compare a value or a row with a subquery's columns by their keys, where they have any.
+fn rewrite_subquery(operand: &mut Expr, subquery: &mut Subquery, schema: &DFSchema) -> Result<bool> {
+    let inner = Arc::clone(subquery.subquery.schema());
+    let mut columns: Vec<Expr> = inner.columns().into_iter().map(Expr::Column).collect();
+    let is_row = columns.len() > 1;
+    let values = match (is_row, operand) {
+        (true, Expr::ScalarFunction(row)) => row.args.as_mut_slice(),
+        (_, value) => std::slice::from_mut(value),
+    };
+    let mut changed = false;
+    for (place, (value, column)) in values.iter_mut().zip(&mut columns).enumerate() {
+        let (left, right) = (value.get_type(schema)?, column.get_type(&inner)?);
+        let (outer, compared) = match (Key::find(value, schema)?, Key::find(column, &inner)?) {
+            (Some(key), Some(other)) if key == other => (key.of(take(value))?, key.of(take(column))?),
+            _ if !is_unlimited(&left) && !is_unlimited(&right) => continue,
+            _ if is_exact(&left) && is_exact(&right) => (key_of(take(value)), key_of(take(column))),
+            _ if left.is_floating() => (take(value), double_of(take(column))),
+            _ if right.is_floating() => (double_of(take(value)), take(column)),
+            _ => continue,
+        };
+        (*value, *column, changed) = (outer, compared.alias(format!("__key_{place}")), true);
     }
-    let (qualifier, field) = plan.schema().qualified_field(0);
-    let key = key_of(Expr::Column((qualifier, field).into())).alias(field.name());
-    let keys = LogicalPlanBuilder::from(plan.as_ref().clone()).project([key])?.build()?;
-    found.subquery.subquery = Arc::new(keys);
-    *found.expr = key_of(take(&mut found.expr));
-    Ok(true)
+    if changed {
+        subquery.subquery =
+            Arc::new(LogicalPlanBuilder::from(Arc::clone(&subquery.subquery)).project(columns)?.build()?);
+    }
+    Ok(changed)
 }
 
 fn rewrite_case(case: &mut Case, schema: &DFSchema) -> bool {

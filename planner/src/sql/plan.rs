@@ -16,7 +16,7 @@ use datafusion::execution::SessionStateDefaults;
 use datafusion::execution::context::QueryPlanner;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::session_state::SessionStateBuilder;
-use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, TypePlanner};
+use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, RelationPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
     AggregateUDF, EmptyRelation, Expr, ExprSchemable, HigherOrderUDF, LogicalPlan, LogicalPlanBuilder, ScalarUDF,
@@ -38,6 +38,7 @@ use meridian_proto::types::SQL_TYPE_KEY;
 use super::catalog_types::CatalogType;
 use super::comparisons::Comparisons;
 use super::decorrelate::Decorrelate;
+use super::dependencies::IndependentRelations;
 use super::environment::Environment;
 use super::errors::external;
 use super::floats::Floats;
@@ -53,16 +54,18 @@ use super::functions::series_list::series_list;
 use super::functions::session::{self, Clock};
 use super::functions::untyped;
 use super::gap_filling::{GapFilling, bound_parameters};
-use super::group_conditions::optimizer_rules;
 use super::guards::guard_plan;
 use super::holes::{HoleTypes, Opening};
 use super::identifiers::{Identifiers, Objects, write_out};
 use super::lateral_sets::LateralSets;
 use super::missing::unknown_function;
+use super::multisets::Multisets;
 use super::names::{HIDDEN, shown};
+use super::null_keys::with_null_keys;
 use super::numeric_plans::Numerics;
 use super::numerics::narrow_value;
 use super::operators::{Operators, Types};
+use super::optimizer::optimizer_rules;
 use super::parse::parse_query_text;
 use super::recursion::RecursiveTerms;
 use super::rewrite::{rewrite_expression, rewrite_query};
@@ -202,7 +205,7 @@ pub(crate) fn base_state(runtime: Arc<RuntimeEnv>, planner: Arc<dyn QueryPlanner
     scalar.push(Arc::new(or_empty()));
     scalar.push(Arc::new(expand_array()));
     scalar.push(Arc::new(like_escape()));
-    scalar.push(Arc::new(series_list()));
+    scalar.push(Arc::new(series_list(&Arc::default())));
     let mut aggregate = SessionStateDefaults::default_aggregate_functions();
     aggregate.extend(meridian_hyperfunctions::aggregate_functions());
     SessionStateBuilder::new()
@@ -247,6 +250,7 @@ pub(crate) struct Planning<'a> {
     environment: Arc<Environment>,
     relations: &'a dyn Relations,
     planners: Vec<Arc<dyn ExprPlanner>>,
+    relation_planners: [Arc<dyn RelationPlanner>; 1],
     /// Values of the parameters; `None` while the statement is only described.
     values: Option<&'a [ScalarValue]>,
     /// The holes, if the plan is to be cached. Then the plan must not contain anything that is valid for this statement
@@ -263,7 +267,16 @@ impl<'a> Planning<'a> {
             LazyLock::new(SessionStateDefaults::default_expr_planners);
         let mut planners: Vec<Arc<dyn ExprPlanner>> = vec![Arc::new(Operators(Arc::clone(&environment)))];
         planners.extend(PLANNERS.iter().cloned());
-        Self { base, environment, relations, planners, values: None, opening: None, arguments: Mutex::default() }
+        Self {
+            base,
+            environment,
+            relations,
+            planners,
+            relation_planners: [Arc::new(IndependentRelations::default())],
+            values: None,
+            opening: None,
+            arguments: Mutex::default(),
+        }
     }
 
     /// Sets the parameters for a statement that is to be executed.
@@ -368,6 +381,7 @@ impl<'a> Planning<'a> {
             Arc::new(TypeCoercion::new()),
             Arc::new(GapFilling),
             Arc::new(Semantics(Arc::clone(&self.environment))),
+            Arc::new(Multisets),
             Arc::new(RecursiveTerms),
             Arc::new(SingleRows),
             Arc::new(Decorrelate),
@@ -377,7 +391,8 @@ impl<'a> Planning<'a> {
     }
 
     pub(crate) fn optimize(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
-        Ok(guard_plan(self.base.optimizer().optimize(plan, self.base, |_, _| {})?)?)
+        let plan = self.base.optimizer().optimize(plan, self.base, |_, _| {})?;
+        Ok(guard_plan(with_null_keys(plan, self.base)?)?)
     }
 
     /// Coerces the types of an expression without columns.
@@ -647,6 +662,10 @@ impl ContextProvider for Planning<'_> {
 
     fn create_cte_work_table(&self, name: &str, schema: SchemaRef) -> Result<Arc<dyn TableSource>> {
         Ok(provider_as_source(Arc::new(CteWorkTable::new(name, schema))))
+    }
+
+    fn get_relation_planners(&self) -> &[Arc<dyn RelationPlanner>] {
+        &self.relation_planners
     }
 
     fn get_expr_planners(&self) -> &[Arc<dyn ExprPlanner>] {

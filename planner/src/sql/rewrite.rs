@@ -6,6 +6,7 @@ mod calls;
 mod distinct_on;
 mod gaps;
 mod gathered;
+mod groups;
 mod nesting;
 mod ordered_texts;
 mod rows;
@@ -95,14 +96,11 @@ impl VisitorMut for Rewriter {
         // First, because column names are derived from the expressions as written.
         name_select(select);
         ordered_texts::gather_as_arrays(select);
-        group_for_having(select);
         whole_rows::name_columns(select);
-        if let GroupByExpr::Expressions(exprs, _) = &mut select.group_by {
-            *exprs = std::mem::take(exprs).into_iter().flat_map(columns_of_row).collect();
-        }
+        groups::prepare(select);
         flow(
             lift_chunks(select)
-                .and_then(|()| calls::series_to_table(select))
+                .map(|()| calls::series_to_table(select))
                 .and_then(|()| table_oid::provide(select))
                 .map(|()| sets::name_values(select)),
         )
@@ -175,27 +173,13 @@ impl VisitorMut for Rewriter {
     }
 }
 
-/// HAVING without GROUP BY makes all rows one group, even if nothing is aggregated. So a condition on `count(true)`,
-/// which is always true, is added.
-fn group_for_having(select: &mut Select) {
-    let has_groups = !matches!(&select.group_by, GroupByExpr::Expressions(exprs, _) if exprs.is_empty());
-    let Some(having) = select.having.take_if(|_| !has_groups) else { return };
-    let rows = Expr::IsNotNull(Box::new(call("count", vec![value(Value::Boolean(true))])));
-    let having = Box::new(Expr::Nested(Box::new(having)));
-    select.having = Some(Expr::BinaryOp { left: Box::new(rows), op: ast::BinaryOperator::And, right: having });
+fn as_numeric(expr: Expr) -> Expr {
+    cast(expr, DataType::Numeric(ast::ExactNumberInfo::None))
 }
 
-/// `GROUP BY (a, b)` is `GROUP BY a, b`.
-fn columns_of_row(expr: Expr) -> Vec<Expr> {
-    match expr {
-        Expr::Tuple(columns) => columns,
-        expr => vec![expr],
-    }
-}
-
-/// Whether a literal with an exponent has more digits than our numeric holds.
+/// Whether a literal has more digits than a decimal holds.
 fn is_beyond_numeric(number: &str) -> bool {
-    let Some((mantissa, exponent)) = number.split_once(['e', 'E']) else { return false };
+    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
     let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
     let Ok(exponent) = exponent.parse::<i64>() else { return false };
     let before = whole.trim_start_matches('0').len() as i64 + exponent;
@@ -216,10 +200,9 @@ fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
         Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. }) if number.parse::<i32>().is_ok() => {
             *expr = cast(expr.clone(), DataType::Integer(None));
         }
-        // PostgreSQL reads a literal with more than 38 digits as numeric. We read it as double precision, the type that
-        // it is usually compared with.
+        // A literal with more than 38 digits fits no decimal.
         Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. }) if is_beyond_numeric(number) => {
-            *expr = cast(string(number.clone()), DataType::DoublePrecision);
+            *expr = as_numeric(string(number.clone()));
         }
         Expr::Function(function) => {
             rewrite_function(function)?;
@@ -230,6 +213,7 @@ fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
                 .or_else(|| modulo(function))
                 .or_else(|| number_of_row(function))
                 .or_else(|| calls::age_today(function))
+                .or_else(|| calls::series_in_rows(function))
                 .or_else(|| calls::rounded_clock(function))
                 .or_else(|| array_query::in_rows(function))
                 .or_else(|| gathered::in_words_of_arrays(function))
@@ -400,22 +384,31 @@ fn rewrite_function(function: &mut Function) -> Result<(), SqlError> {
         _ => return Ok(()),
     };
     calls::place_arguments(&name, function)?;
-    if name == "generate_series" {
-        return Err(SqlError::unsupported("set-returning functions are not supported here")
-            .with_hint("Put the function into FROM."));
-    }
     if DIFFERENT.contains(&name.as_str()) {
         return Err(SqlError::unsupported(format!("function {name} is not supported yet")));
     }
     if matches!(name.as_str(), "round" | "trunc")
         && let FunctionArguments::List(list) = &mut function.args
-        && let [_, FunctionArg::Unnamed(FunctionArgExpr::Expr(digits))] = list.args.as_mut_slice()
+        && let [
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(number)),
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(digits)),
+        ] = list.args.as_mut_slice()
     {
+        calls::round_as_numeric(number);
         // The number of digits must be a plain literal, since it determines the type of the result.
         match digits {
             Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr } => unwrap_number(expr),
             digits => unwrap_number(digits),
         }
+    }
+    if matches!(name.as_str(), "greatest" | "least")
+        && let FunctionArguments::List(list) = &mut function.args
+    {
+        let arguments = list.args.iter_mut().filter_map(|argument| match argument {
+            FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr),
+            _ => None,
+        });
+        leave_untyped(arguments.collect());
     }
     const OF_ROWS: [&str; 6] = ["first_value", "lag", "last_value", "lead", "nth_value", "ntile"];
     if OF_ROWS.contains(&name.as_str())

@@ -33,6 +33,7 @@ use super::errors::{external, no_function};
 use super::functions::called;
 use super::functions::convert::{from_text, to_text, to_texts};
 use super::functions::json::to_json;
+use super::functions::series_list::{SERIES_LIST, series_list};
 use super::functions::typed::typed;
 use super::keys::{Key, by_keys, is_interval, is_jsonb};
 use super::numerics::{is_unlimited, value_of};
@@ -143,9 +144,11 @@ impl Rewrite<'_> {
             }
             Expr::WindowFunction(mut function) => {
                 let params = &mut function.params;
-                for expr in params.partition_by.iter_mut().chain(params.order_by.iter_mut().map(|sort| &mut sort.expr))
-                {
-                    if let Some(key @ (Key::Jsonb | Key::Numeric)) = Key::find(expr, schema)? {
+                // The offset of a RANGE frame is added to the interval itself, so that one cannot become a key.
+                let has_offset = !params.window_frame.can_accept_multi_orderby();
+                let sorted = params.order_by.iter_mut().map(|sort| (&mut sort.expr, has_offset));
+                for (expr, has_offset) in params.partition_by.iter_mut().map(|expr| (expr, false)).chain(sorted) {
+                    if let Some(key) = Key::find(expr, schema)?.filter(|key| !has_offset || *key != Key::Interval) {
                         key.replace(expr)?;
                     }
                 }
@@ -371,6 +374,8 @@ impl Rewrite<'_> {
             "concat" | "concat_ws" | "format" => self.texts_of_arguments(function, schema),
             "array_to_string" => self.texts_of_array(function, schema),
             name if is_bounded(name) => Ok(Transformed::yes(called(name, function.args)?)),
+            "greatest" | "least" => extreme_by_keys(function, schema),
+            SERIES_LIST => Ok(Transformed::yes(series_list(&self.environment.format).call(function.args))),
             "age" => self.shown_in_zone(function, schema),
             "make_timestamptz" if function.args.len() == 6 => {
                 function.args.extend(self.zone.as_deref().map(lit));
@@ -519,6 +524,19 @@ fn compared_by(key: Key, mut expr: Expr) -> Result<Expr> {
         _ => {}
     }
     Ok(expr)
+}
+
+/// `greatest` and `least` of intervals and jsonb: the first argument that has the extreme key.
+fn extreme_by_keys(function: ScalarFunction, schema: &DFSchema) -> Result<Transformed<Expr>> {
+    let key = function.args.first().map(|first| Key::find(first, schema)).transpose()?.flatten();
+    // Numerics begin with their key. A volatile argument must not be evaluated twice.
+    let Some(key) = key.filter(|key| *key != Key::Numeric && !function.args.iter().any(Expr::is_volatile)) else {
+        return Ok(Transformed::no(Expr::ScalarFunction(function)));
+    };
+    let keys = function.args.iter().map(|argument| key.of(argument.clone())).collect::<Result<Vec<_>>>()?;
+    let extreme = Box::new(function.func.call(keys.clone()));
+    let choices = keys.into_iter().map(Box::new).zip(function.args.into_iter().map(Box::new)).collect();
+    Ok(Transformed::yes(Expr::Case(Case::new(Some(extreme), choices, None))))
 }
 
 /// Whether the results of a CASE are jsonb.

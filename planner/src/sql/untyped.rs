@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Case, InList, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -22,7 +22,9 @@ use super::environment::Environment;
 use super::errors::{external, no_function};
 use super::floats::COMMON_TYPE_FUNCTIONS;
 use super::functions::convert::constant;
+use super::functions::typed::typed;
 use super::functions::untyped::untyped_literal;
+use super::retype::retype;
 use super::values::common_type;
 use crate::error::SqlError;
 
@@ -35,7 +37,7 @@ impl AnalyzerRule for Untyped {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(|plan| self.plan(plan)).data()
+        retype(plan, |plan| self.plan(plan))
     }
 }
 
@@ -54,7 +56,7 @@ impl Untyped {
             let rewritten = expr.transform_up(|expr| self.expr(expr, &schema))?;
             Ok(rewritten.update_data(|expr| name.restore(expr)))
         })?;
-        if plan.transformed { plan.map_data(LogicalPlan::recompute_schema) } else { Ok(plan) }
+        Ok(plan)
     }
 
     /// Reads the untyped literals in the select lists of a UNION.
@@ -137,13 +139,16 @@ impl Untyped {
             }
             Expr::Case(mut case) => {
                 let changed = self.case(&mut case, schema)?;
-                Ok(marked(Expr::Case(case), changed))
+                let results = case.when_then_expr.iter().map(|(_, then)| then).chain(&case.else_expr);
+                let kept = kind_of_text(results.map(AsRef::as_ref), schema);
+                Ok(with_type(marked(Expr::Case(case), changed), kept))
             }
             Expr::ScalarFunction(mut function) if COMMON_TYPE_FUNCTIONS.contains(&function.func.name()) => {
                 let what = function.func.name().to_ascii_uppercase();
                 let wanted = wanted_among(function.args.iter(), &what, schema)?;
                 let changed = self.read_all(function.args.iter_mut(), wanted.as_ref())?;
-                Ok(marked(Expr::ScalarFunction(function), changed))
+                let kept = kind_of_text(function.args.iter(), schema);
+                Ok(with_type(marked(Expr::ScalarFunction(function), changed), kept))
             }
             Expr::ScalarFunction(function) if function.func.name().starts_with("json") => self.arrays(function, schema),
             expr => {
@@ -209,6 +214,21 @@ fn marked_plan(plan: LogicalPlan, changed: bool) -> Transformed<LogicalPlan> {
 
 fn marked(expr: Expr, changed: bool) -> Transformed<Expr> {
     if changed { Transformed::yes(expr) } else { Transformed::no(expr) }
+}
+
+/// The type of values that are all jsonb or all the same char(n). DataFusion takes a choice among them for a text.
+fn kind_of_text<'a>(values: impl Iterator<Item = &'a Expr>, schema: &DFSchema) -> Option<SqlType> {
+    let values = values.filter(|value| !matches!(value, Expr::Literal(ScalarValue::Null, _)));
+    let mut types = values.map(|value| SqlType::of_field(&value.to_field(schema).ok()?.1));
+    let first = types.next()?.filter(|first| matches!(first, SqlType::Jsonb | SqlType::Char(_)))?;
+    types.all(|other| other.as_ref() == Some(&first)).then_some(first)
+}
+
+fn with_type(expr: Transformed<Expr>, sql_type: Option<SqlType>) -> Transformed<Expr> {
+    match sql_type {
+        Some(sql_type) => Transformed::yes(typed(expr.data, sql_type)),
+        None => expr,
+    }
 }
 
 /// Fails if an expression of another type stands where a boolean is required.

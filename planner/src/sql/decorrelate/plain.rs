@@ -1,6 +1,7 @@
 //! Finds subqueries that DataFusion turns into joins itself, with right results: those that name outer columns only in
 //! WHERE.
 
+use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{JoinType, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projection};
@@ -10,6 +11,9 @@ use super::scope::{has_subquery, outer_columns, subquery_of};
 /// Whether an expression's own subquery can be left to DataFusion. True for expressions without a subquery.
 pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
     let Some(subquery) = subquery_of(expr) else { return Ok(true) };
+    if matches!(expr, Expr::InSubquery(_) | Expr::SetComparison(_)) && aggregates_twice(&subquery.subquery)? {
+        return Ok(false);
+    }
     if outer_columns(&subquery.subquery)?.is_empty() {
         // DataFusion refuses some subqueries that are compared with constants.
         return Ok(!matches!(expr, Expr::InSubquery(found) if has_constant(&found.expr)));
@@ -19,6 +23,22 @@ pub(super) fn is_left_to_datafusion(expr: &Expr) -> Result<bool> {
         Expr::Exists(_) | Expr::InSubquery(_) => is_plain(&subquery.subquery, Conditions::Any),
         _ => Ok(false),
     }
+}
+
+/// Whether a plan has, or may get from a subquery of ours, an aggregate beside one without GROUP BY. DataFusion makes
+/// no join of IN with such a plan.
+fn aggregates_twice(plan: &LogicalPlan) -> Result<bool> {
+    let (mut count, mut has_single_row, mut has_ours) = (0, false, false);
+    plan.apply(|node| {
+        count +=
+            usize::from(matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_) | LogicalPlan::Window(_)));
+        has_single_row |= matches!(node, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty());
+        node.apply_expressions(|expr| {
+            has_ours = has_ours || expr.exists(|expr| Ok(!is_left_to_datafusion(expr)?))?;
+            Ok(TreeNodeRecursion::Continue)
+        })
+    })?;
+    Ok(has_ours || has_single_row && count > 1)
 }
 
 /// Whether an expression, or a part of a row of values, is constant.

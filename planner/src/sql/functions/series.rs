@@ -104,7 +104,7 @@ fn column_type(args: &[Option<SqlType>]) -> Option<(SqlType, SqlType)> {
 }
 
 /// The column's final type, for numerics with precision and scale, and its values.
-fn series(column: SqlType, values: &[ScalarValue], format: &Format) -> Result<(SqlType, Series)> {
+pub(super) fn series(column: SqlType, values: &[ScalarValue], format: &Format) -> Result<(SqlType, Series)> {
     let empty = |column: SqlType| Ok((column, Series { next: None, stop: 0, step: Step::Number(1) }));
     if values.iter().any(ScalarValue::is_null) {
         return empty(column);
@@ -150,7 +150,7 @@ fn number_of(value: &ScalarValue, scale: i8) -> Result<i128> {
 
 /// The remaining values. Times are in microseconds. Numerics are stored as unscaled whole numbers.
 #[derive(Clone, Debug)]
-struct Series {
+pub(super) struct Series {
     /// The next value; `None` at the end.
     next: Option<i128>,
     stop: i128,

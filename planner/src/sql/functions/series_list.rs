@@ -1,14 +1,18 @@
 //! `generate_series` over columns. Each row gets a series of its own as an array, which callers unnest.
 
+use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray};
+use arrow::array::{ArrayRef, Int64Array, ListArray};
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::cast;
-use arrow::datatypes::{DataType, Field, Int64Type};
-use datafusion::common::{Result, internal_err, plan_err};
+use arrow::datatypes::{DataType, Field};
+use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_pgtypes::Format;
+use meridian_proto::SqlType;
 
+use super::series::series;
 use crate::error::SqlError;
 use crate::sql::errors::external;
 
@@ -18,13 +22,26 @@ pub(crate) const SERIES_LIST: &str = "\u{1}series_list";
 /// Maximum number of elements of all series in a batch. They are all in memory at once.
 const ELEMENTS_MAX: usize = 16 << 20;
 
-pub(crate) fn series_list() -> ScalarUDF {
-    ScalarUDF::from(SeriesList { signature: Signature::user_defined(Volatility::Immutable) })
+/// Days and months are added in the time zone of `format`.
+pub(crate) fn series_list(format: &Arc<Format>) -> ScalarUDF {
+    ScalarUDF::from(SeriesList {
+        format: Arc::clone(format),
+        signature: Signature::user_defined(Volatility::Immutable),
+    })
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
+#[derive(Debug, PartialEq)]
 struct SeriesList {
+    format: Arc<Format>,
     signature: Signature,
+}
+
+impl Eq for SeriesList {}
+
+impl Hash for SeriesList {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.signature.hash(state);
+    }
 }
 
 fn list_of(element: &DataType) -> DataType {
@@ -41,9 +58,17 @@ impl ScalarUDFImpl for SeriesList {
     }
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
+        if let [start, stop, DataType::Interval(_) | DataType::Utf8] = types
+            && (start.is_temporal() || stop.is_temporal())
+        {
+            let has = |sql_type: SqlType| types.contains(&sql_type.arrow());
+            let is_local = has(SqlType::Timestamp) && !has(SqlType::Timestamptz);
+            let time = if is_local { SqlType::Timestamp } else { SqlType::Timestamptz };
+            return Ok(vec![time.arrow(), time.arrow(), SqlType::Interval.arrow()]);
+        }
         let is_integer = types.iter().all(|data_type| data_type.is_integer() || data_type.is_null());
         if !is_integer || !(2..=3).contains(&types.len()) {
-            return plan_err!("Unsupported series of columns that are no integers");
+            return plan_err!("Unsupported series of columns that are neither integers nor times");
         }
         let is_wide = |data_type: &DataType| matches!(data_type, DataType::Int64 | DataType::UInt32 | DataType::UInt64);
         let common = if types.iter().any(is_wide) { DataType::Int64 } else { DataType::Int32 };
@@ -58,19 +83,18 @@ impl ScalarUDFImpl for SeriesList {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let wide = |arg: &ColumnarValue| Ok(cast(&arg.to_array(args.number_rows)?, &DataType::Int64)?);
-        let columns = args.args.iter().map(wide).collect::<Result<Vec<ArrayRef>>>()?;
+        let columns = args.args.iter().map(|arg| arg.to_array(args.number_rows)).collect::<Result<Vec<ArrayRef>>>()?;
         let element = args.args.first().map_or(DataType::Int32, ColumnarValue::data_type);
-        let value = |column: usize, row: usize| {
-            let column = columns.get(column)?;
-            column.is_valid(row).then(|| column.as_primitive::<Int64Type>().value(row))
-        };
+        let sql_type = SqlType::of_arrow(&element).unwrap_or(SqlType::Int8);
         let (mut elements, mut lengths) = (Vec::new(), Vec::with_capacity(args.number_rows));
         for row in 0..args.number_rows {
             let before = elements.len();
-            let step = if columns.len() == 3 { value(2, row) } else { Some(1) };
-            if let (Some(start), Some(stop), Some(step)) = (value(0, row), value(1, row), step) {
-                push_series(start, stop, step, &mut elements).map_err(external)?;
+            let bounds = columns.iter().map(|column| ScalarValue::try_from_array(column, row));
+            let (_, values) = series(sql_type.clone(), &bounds.collect::<Result<Vec<_>>>()?, &self.format)?;
+            // Every value lies between two bounds of 64 bits.
+            elements.extend(values.take(ELEMENTS_MAX + 1 - before).map(|value| value as i64));
+            if elements.len() > ELEMENTS_MAX {
+                return Err(external(SqlError::new("54000", "series of columns have too many elements")));
             }
             lengths.push(elements.len() - before);
         }
@@ -78,39 +102,5 @@ impl ScalarUDFImpl for SeriesList {
         let DataType::List(item) = list_of(&element) else { return internal_err!("a series is a list") };
         let lists = ListArray::try_new(item, OffsetBuffer::from_lengths(lengths), values, None)?;
         Ok(ColumnarValue::Array(Arc::new(lists)))
-    }
-}
-
-fn push_series(start: i64, stop: i64, step: i64, elements: &mut Vec<i64>) -> Result<(), SqlError> {
-    if step == 0 {
-        return Err(SqlError::new("22023", "step size cannot equal zero"));
-    }
-    let mut next = Some(start);
-    while let Some(value) = next.filter(|value| if step > 0 { *value <= stop } else { *value >= stop }) {
-        if elements.len() == ELEMENTS_MAX {
-            return Err(SqlError::new("54000", "series of columns have too many elements"));
-        }
-        elements.push(value);
-        next = value.checked_add(step);
-    }
-    Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn series_end_at_their_stop_in_both_directions() {
-        let series = |start: i64, stop: i64, step: i64| {
-            let mut elements = Vec::new();
-            push_series(start, stop, step, &mut elements).map(|()| elements).map_err(|error| error.sqlstate)
-        };
-        assert_eq!(series(1, 3, 1), Ok(vec![1, 2, 3]));
-        assert_eq!(series(5, 1, -2), Ok(vec![5, 3, 1]));
-        assert_eq!(series(2, 1, 1), Ok(vec![]));
-        assert_eq!(series(i64::MAX, i64::MAX, 1), Ok(vec![i64::MAX]));
-        assert_eq!(series(1, 2, 0), Err("22023".to_owned()));
-        assert_eq!(series(0, i64::MAX, 1), Err("54000".to_owned()));
     }
 }

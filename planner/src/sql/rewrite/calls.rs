@@ -285,20 +285,10 @@ fn name_column(alias: &mut Option<TableAlias>, function: &str) {
 }
 
 /// Rewrites `SELECT generate_series(...)` without FROM, so that the series is read as a table.
-pub(super) fn series_to_table(select: &mut Select) -> Result<(), SqlError> {
-    let is_series = |item: &SelectItem| match item {
-        SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. } => series_call(expr).is_some(),
-        _ => false,
-    };
-    if !select.projection.iter().any(is_series) {
-        return Ok(());
-    }
-    let [item] = select.projection.as_mut_slice() else { return Err(set_beside_rows()) };
-    if !select.from.is_empty() {
-        return Err(set_beside_rows());
-    }
-    let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item else { return Ok(()) };
-    let Some(args) = series_call(expr) else { return Ok(()) };
+pub(super) fn series_to_table(select: &mut Select) {
+    let ([item], []) = (select.projection.as_mut_slice(), select.from.as_slice()) else { return };
+    let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item else { return };
+    let Some(args) = series_call(expr) else { return };
     let table = TableFactor::Table {
         name: ObjectName::from(vec![Ident::new(SERIES)]),
         alias: None,
@@ -313,12 +303,31 @@ pub(super) fn series_to_table(select: &mut Select) -> Result<(), SqlError> {
     };
     *expr = Expr::Identifier(Ident::new(SERIES));
     select.from = vec![TableWithJoins { relation: table, joins: vec![] }];
-    Ok(())
 }
 
-fn set_beside_rows() -> SqlError {
-    SqlError::unsupported("set-returning functions in a SELECT list with other columns or FROM are not supported")
-        .with_hint("Put the function into FROM.")
+/// Rewrites `generate_series` in a select list beside other columns or FROM: each row has a series of its own.
+pub(super) fn series_in_rows(function: &Function) -> Option<Expr> {
+    function_name(&function.name).filter(|name| name == SERIES)?;
+    let list = Function { name: ObjectName::from(vec![Ident::new(SERIES_LIST)]), ..function.clone() };
+    Some(call("unnest", vec![Expr::Function(list)]))
+}
+
+/// Casts the first argument of `round(stddev(v), 2)` and its like to numeric. PostgreSQL's versions of these functions
+/// return a numeric for exact numbers. Ours return double precision, which cannot be rounded to digits.
+pub(super) fn round_as_numeric(number: &mut Expr) {
+    const INEXACT: [&str; 10] =
+        ["exp", "ln", "log", "log10", "pow", "power", "stddev_pop", "stddev_samp", "var_pop", "var_samp"];
+    let search = visit_expressions(number, |expr| match expr {
+        Expr::Function(function)
+            if function_name(&function.name).is_some_and(|name| INEXACT.contains(&name.as_str())) =>
+        {
+            ControlFlow::Break(())
+        }
+        _ => ControlFlow::Continue(()),
+    });
+    if search.is_break() {
+        *number = super::as_numeric(number.clone());
+    }
 }
 
 fn series_call(expr: &Expr) -> Option<Vec<FunctionArg>> {

@@ -19,6 +19,10 @@ pub(super) fn compare_rows(expr: &Expr) -> Result<Option<Expr>, SqlError> {
             (Some(left), Some(right)) => compare(left, op, right).map(Some),
             _ => Ok(None),
         },
+        Expr::IsNull(operand) => Ok(row(operand).and_then(|columns| all(columns, Expr::IsNull))),
+        Expr::IsNotNull(operand) => Ok(row(operand).and_then(|columns| all(columns, Expr::IsNotNull))),
+        Expr::IsNotDistinctFrom(left, right) => Ok(same(left, right)),
+        Expr::IsDistinctFrom(left, right) => Ok(same(left, right).map(not)),
         Expr::InList { expr, list, negated } => {
             let Some(left) = row(expr) else { return Ok(None) };
             let equal = |item: &Expr| match row(item) {
@@ -54,6 +58,19 @@ pub(super) fn compare_rows(expr: &Expr) -> Result<Option<Expr>, SqlError> {
         }
         _ => Ok(None),
     }
+}
+
+/// The condition that every column passes a test.
+fn all(columns: &[Expr], test: fn(Box<Expr>) -> Expr) -> Option<Expr> {
+    let tests = columns.iter().map(|column| test(Box::new(column.clone()))).collect();
+    join(tests, &BinaryOperator::And).map(|all| Expr::Nested(Box::new(all)))
+}
+
+/// `IS NOT DISTINCT FROM` between two rows of equal length.
+fn same(left: &Expr, right: &Expr) -> Option<Expr> {
+    let (left, right) = row(left).zip(row(right)).filter(|(left, right)| left.len() == right.len())?;
+    let pairs = left.iter().zip(right).map(|(l, r)| Expr::IsNotDistinctFrom(Box::new(l.clone()), Box::new(r.clone())));
+    join(pairs.collect(), &BinaryOperator::And).map(|all| Expr::Nested(Box::new(all)))
 }
 
 /// A row that stays a row.
