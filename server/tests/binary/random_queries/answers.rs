@@ -2,13 +2,13 @@
 
 use std::fmt;
 
-use super::tables::statements;
-use crate::common::{Node, Postgres, Sql, sqlstate_of};
+use super::tables::{TABLES, statements};
+use crate::common::{Cluster, Node, Postgres, Sql, sqlstate_of};
 
 /// PostgreSQL gives up on a query after this time: it tells nothing.
-const PATIENCE: &str = "500ms";
+const PATIENCE: &str = "5s";
 /// Much more, since the machine may be busy.
-const OUR_PATIENCE: &str = "20s";
+const OUR_PATIENCE: &str = "60s";
 
 /// What a server answered: its rows without their order, or an SQLSTATE and a message.
 type Answer = Result<Vec<String>, (String, String)>;
@@ -41,68 +41,69 @@ impl fmt::Display for Difference {
     }
 }
 
-/// Errors inside of DataFusion 56 that a few queries in a thousand meet. They are counted, since no statement of ours
-/// avoids them: columns of equal names below a group, and batches whose fields differ in what is noted on them.
-const KNOWN_ERRORS: [&str; 2] =
-    ["does not match with the projection expression", "LogicalBatch input batches must have the same schema"];
-
 /// What became of the queries without a difference.
 #[derive(Default)]
 pub struct Counts {
     alike: usize,
-    unsupported: usize,
-    known: usize,
-    invalid: usize,
-}
-
-impl Counts {
-    pub fn add(&mut self, other: &Self) {
-        self.alike += other.alike;
-        self.unsupported += other.unsupported;
-        self.known += other.known;
-        self.invalid += other.invalid;
-    }
+    pub invalid: usize,
 }
 
 impl fmt::Display for Counts {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { alike, unsupported, known, invalid } = self;
-        write!(f, "{alike} answered alike, {unsupported} not supported, {known} known errors, ")?;
-        write!(f, "{invalid} that PostgreSQL does not answer in time or at all")
+        let Self { alike, invalid } = self;
+        write!(f, "{alike} answered alike, {invalid} that PostgreSQL does not answer in time or at all")
     }
 }
 
+/// Meridian as one node and as three data nodes, each with fresh and with compressed chunks, and PostgreSQL.
 pub struct Servers {
-    node: Node,
+    nodes: [Node; 2],
+    clusters: [Cluster; 2],
     server: Postgres,
 }
 
+pub const LAYOUTS: [&str; 4] =
+    ["one node, fresh", "one node, compressed", "three nodes, fresh", "three nodes, compressed"];
+
 impl Servers {
-    /// Both with the same tables.
+    /// All with the same tables.
     pub async fn start() -> Self {
-        let (node, server) = (Node::start(), Postgres::start());
-        let (ours, theirs) = (node.connect().await, server.connect().await);
-        for sql in [&ours, &theirs] {
-            sql.run("SET timezone = 'UTC'").await;
+        let (nodes, clusters) = ([Node::start(), Node::start()], [Cluster::start(1, 3), Cluster::start(1, 3)]);
+        let servers = Self { nodes, clusters, server: Postgres::start() };
+        servers.server.connect().await.run(&(statements().join(";") + "; ANALYZE")).await;
+        for (layout, name) in LAYOUTS.iter().enumerate() {
+            fill(&connect(servers.gateway(layout)).await, name.ends_with("compressed")).await;
         }
-        for statement in statements() {
-            ours.run(&statement).await;
-            theirs.run(&statement).await;
-            if statement.starts_with("CREATE TABLE m ") {
-                ours.run("SELECT create_hypertable('m', 'at', chunk_time_interval => interval '2 days')").await;
-            }
-        }
-        Self { node, server }
+        servers
     }
 
-    pub async fn connect(&self) -> Both<'_> {
-        let theirs = self.server.connect().await;
-        theirs.run(&format!("SET timezone = 'UTC'; SET statement_timeout = '{PATIENCE}'")).await;
-        Both { node: &self.node, ours: connect(&self.node).await, theirs, counts: Counts::default() }
+    fn gateway(&self, layout: usize) -> &Node {
+        self.nodes.get(layout).unwrap_or_else(|| &self.clusters[layout - self.nodes.len()].access[0])
     }
 
-    pub fn assert_no_panic(&self) {
-        self.node.assert_no_panic();
+    pub async fn connect(&self, layout: usize) -> Both<'_> {
+        let (node, theirs) = (self.gateway(layout), self.server.connect().await);
+        theirs.run(&format!("SET timezone = 'UTC'; SET jit = off; SET statement_timeout = '{PATIENCE}'")).await;
+        Both { node, ours: connect(node).await, theirs, counts: Counts::default() }
+    }
+
+    pub fn assert_no_panic(&mut self) {
+        self.nodes.iter().for_each(Node::assert_no_panic);
+        self.clusters.iter_mut().for_each(Cluster::assert_no_panic);
+    }
+}
+
+async fn fill(sql: &Sql, is_compressed: bool) {
+    let hypertables = TABLES.iter().filter(|(_, columns)| columns[0].0 == "at").map(|(table, _)| table);
+    for statement in statements() {
+        sql.run(&statement).await;
+        for table in hypertables.clone().filter(|table| statement.starts_with(&format!("CREATE TABLE {table} "))) {
+            sql.run(&format!("SELECT create_hypertable('{table}', 'at', 'k', 4)")).await;
+        }
+    }
+    for table in hypertables.filter(|_| is_compressed) {
+        sql.run(&format!("ALTER TABLE {table} SET (timescaledb.compress, timescaledb.compress_segmentby = 'k')")).await;
+        sql.run(&format!("SELECT compress_chunk(c) FROM show_chunks('{table}') c")).await;
     }
 }
 
@@ -115,7 +116,7 @@ pub struct Both<'a> {
 }
 
 impl Both<'_> {
-    /// `None`: both answer alike, or PostgreSQL has no answer, or we say that a form is not supported.
+    /// `None`: both answer alike, or PostgreSQL has no answer.
     pub async fn difference(&mut self, sql: &str) -> Option<Difference> {
         let Ok(expected) = answer(&self.theirs, sql).await else {
             self.counts.invalid += 1;
@@ -125,11 +126,8 @@ impl Both<'_> {
         if self.ours.client.is_closed() {
             self.ours = connect(self.node).await;
         }
-        let is_known = |message: &str| KNOWN_ERRORS.iter().any(|known| message.contains(known));
         match &seen {
             Ok(rows) if *rows == expected => self.counts.alike += 1,
-            Err((state, _)) if state == "0A000" => self.counts.unsupported += 1,
-            Err((_, message)) if is_known(message) => self.counts.known += 1,
             _ => return Some(Difference { sql: sql.to_owned(), expected, seen }),
         }
         None

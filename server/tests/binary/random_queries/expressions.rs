@@ -1,4 +1,4 @@
-//! Random expressions. They do not fail: nothing is divided, and texts are not read as numbers.
+//! Random expressions. They do not fail: only constants divide, and texts are not read as numbers.
 
 use super::select::{Column, Generator, Scope};
 use super::tables::Kind;
@@ -34,22 +34,38 @@ impl Generator {
     fn computed(&mut self, kind: Kind, scope: &Scope) -> String {
         let value = self.simple(kind, scope);
         match kind {
-            Kind::Int => match self.choices.pick(5) {
+            Kind::Int => match self.choices.pick(9) {
                 0 => format!("({value} + {})", self.simple(kind, scope)),
                 1 => format!("({value} - {})", self.simple(kind, scope)),
                 2 => format!("(- {value} * 2)"),
                 3 => format!("length({})", self.simple(Kind::Text, scope)),
+                4 => format!("(~ {value} + 1)"),
+                5 => format!("(@ {value} - 3)"),
+                6 => format!("({})[{value} - 1]", self.simple(Kind::Ints, scope)),
+                7 => format!("nullif({value}, {})", self.simple(kind, scope)),
                 _ => format!("({value} % 3)"),
             },
-            Kind::Text => match self.choices.pick(3) {
+            Kind::Text => match self.choices.pick(5) {
                 0 => format!("({value} || 'x')"),
                 1 => format!("upper({value})"),
+                2 => format!("(left({value}, 1) || 'b')"),
+                3 => format!("({} ->> 'a')", self.simple(Kind::Json, scope)),
                 _ => format!("({value} || {})", self.simple(kind, scope)),
             },
-            Kind::Numeric | Kind::Float => format!("({value} + {})", self.simple(kind, scope)),
+            Kind::Numeric if self.choices.chance(30) => format!("({value} / 4)"),
+            Kind::Float if self.choices.chance(30) => format!("(- {value} ^ 2)"),
+            Kind::Numeric | Kind::Float | Kind::Small | Kind::Big | Kind::Real | Kind::Unlimited => {
+                format!("({value} + {})", self.simple(kind, scope))
+            }
             Kind::Bool => self.condition(scope),
             Kind::Date => format!("({value} + 1)"),
-            Kind::Time => format!("({value} + interval '1 day')"),
+            Kind::Time | Kind::Local => format!("({value} + interval '1 day')"),
+            Kind::Interval => format!("(- {value})"),
+            Kind::Json => format!("({value} -> 'a')"),
+            Kind::Ints | Kind::Bytes => format!("({value} || {})", self.simple(kind, scope)),
+            Kind::Varchar | Kind::Char | Kind::Clock | Kind::Uuid => {
+                format!("greatest({value}, {})", self.simple(kind, scope))
+            }
         }
     }
 
@@ -70,10 +86,12 @@ impl Generator {
             },
             (Kind::Int, None) => format!("count({any})::int"),
             (Kind::Bool, Some(value)) => format!("bool_or({value})"),
-            (Kind::Numeric | Kind::Float, Some(value)) if self.choices.chance(50) => format!("sum({value})"),
-            (_, Some(value)) => format!("max({value})"),
+            (Kind::Numeric | Kind::Float | Kind::Real | Kind::Unlimited, Some(value)) if self.choices.chance(50) => {
+                format!("sum({value})")
+            }
+            (_, Some(value)) if kind.has_extremes() => format!("max({value})"),
             (Kind::Bool, None) => format!("(count({any}) > 1)"),
-            (_, None) => kind.literal(&mut self.choices),
+            _ => kind.literal(&mut self.choices),
         }
     }
 
@@ -84,7 +102,7 @@ impl Generator {
 
     fn scalar_subquery(&mut self, kind: Kind, scope: &Scope) -> String {
         let visible = Self::visible(scope);
-        if self.choices.chance(40) {
+        if self.choices.chance(40) || !(kind.has_extremes() || kind == Kind::Bool) {
             return format!("({} ORDER BY 1 LIMIT 1)", self.plain_select(kind, &visible));
         }
         let function = if kind == Kind::Bool { "bool_or" } else { *self.choices.one_of(&["max", "min"]) };
@@ -104,11 +122,11 @@ impl Generator {
     }
 
     pub fn condition(&mut self, scope: &Scope) -> String {
-        match self.choices.pick(13) {
+        match self.choices.pick(14) {
             0..=3 => self.comparison(scope),
             4 => {
-                let kind = *self.choices.one_of(&Kind::ALL);
-                let word = ["IS NULL", "IS NOT NULL"][self.choices.pick(2)];
+                let kind = Kind::pick(&mut self.choices);
+                let word = *self.choices.one_of(&["IS NULL", "IS NOT NULL", "ISNULL", "NOTNULL"]);
                 format!("{} {word}", self.simple(kind, scope))
             }
             5 => format!("({} AND {})", self.comparison(scope), self.condition(scope)),
@@ -124,20 +142,24 @@ impl Generator {
                 let value = self.simple(Kind::Int, scope);
                 format!("{value} BETWEEN {} AND {}", self.simple(Kind::Int, scope), self.choices.pick(5))
             }
+            12 => {
+                let test = *self.choices.one_of(&["IS TRUE", "IS NOT TRUE", "IS FALSE", "IS UNKNOWN"]);
+                format!("({}) {test}", self.comparison(scope))
+            }
             _ => format!("coalesce({}, {})", self.comparison(scope), ["true", "false"][self.choices.pick(2)]),
         }
     }
 
     fn comparison(&mut self, scope: &Scope) -> String {
         const OPERATORS: [&str; 8] = ["=", "<", ">", "<=", ">=", "<>", "IS DISTINCT FROM", "IS NOT DISTINCT FROM"];
-        let kind = *self.choices.one_of(&Kind::ALL);
+        let kind = Kind::pick(&mut self.choices);
         let (left, operator) = (self.simple(kind, scope), *self.choices.one_of(&OPERATORS));
         format!("{left} {operator} {}", self.simple(kind, scope))
     }
 
     fn subquery_condition(&mut self, scope: &Scope) -> String {
         let visible = Self::visible(scope);
-        let kind = *self.choices.one_of(&Kind::ALL);
+        let kind = Kind::pick(&mut self.choices);
         match self.choices.pick(6) {
             0 => format!("EXISTS ({})", self.query(&[kind], &visible)),
             1 => format!("NOT EXISTS ({})", self.query(&[kind], &visible)),

@@ -39,7 +39,7 @@ pub struct Generator {
 pub fn query(choices: Choices) -> (String, Vec<u32>) {
     let mut generator = Generator { choices, relations: 0, depth: 0, ctes: Vec::new() };
     let count = 1 + generator.choices.pick(4);
-    let kinds: Vec<_> = (0..count).map(|_| *generator.choices.one_of(&Kind::ALL)).collect();
+    let kinds: Vec<_> = (0..count).map(|_| Kind::pick(&mut generator.choices)).collect();
     let text = generator.query(&kinds, &[]);
     (text, generator.choices.into_made())
 }
@@ -52,7 +52,8 @@ impl Generator {
         let with = if self.depth == 1 && self.choices.chance(10) { self.with() } else { String::new() };
         let mut text = self.select(kinds, outer);
         if self.choices.chance(10) {
-            let operator = *self.choices.one_of(&["UNION ALL", "UNION", "INTERSECT", "EXCEPT"]);
+            let operator =
+                *self.choices.one_of(&["UNION ALL", "UNION", "INTERSECT", "EXCEPT", "INTERSECT ALL", "EXCEPT ALL"]);
             let right = self.select(kinds, outer);
             text = format!("{text} {operator} {right}");
         }
@@ -72,7 +73,7 @@ impl Generator {
     }
 
     fn with(&mut self) -> String {
-        let kinds = [Kind::Int, *self.choices.one_of(&Kind::ALL)];
+        let kinds = [Kind::Int, Kind::pick(&mut self.choices)];
         let body = self.query(&kinds, &[]);
         let name = format!("w{}", self.ctes.len());
         let materialized = ["", "MATERIALIZED ", "NOT MATERIALIZED "][self.choices.pick(3)];
@@ -113,7 +114,11 @@ impl Generator {
             }
         }
         let texts: Vec<_> = groups.iter().map(|column| column.text.clone()).collect();
-        let text = if texts.is_empty() { String::new() } else { format!(" GROUP BY {}", texts.join(", ")) };
+        let text = match texts.join(", ") {
+            list if list.is_empty() => list,
+            list if self.depth == 1 && self.choices.chance(15) => format!(" GROUP BY ROLLUP ({list})"),
+            list => format!(" GROUP BY {list}"),
+        };
         (Scope { own: groups, outer: scope.outer, grouped: Some(scope.own) }, text)
     }
 
@@ -149,6 +154,7 @@ impl Generator {
             let (right, more) = self.relation(outer, lateral.then_some(columns.as_slice()));
             let condition = match join {
                 "CROSS JOIN" => String::new(),
+                _ if has_key(&columns) && has_key(&more) && self.choices.chance(15) => " USING (k)".to_owned(),
                 _ => format!(" ON {}", self.join_condition(&columns, &more, join == "FULL JOIN")),
             };
             text = format!("{text} {join} {right}{condition}");
@@ -161,7 +167,8 @@ impl Generator {
         let pair = |generator: &mut Self| {
             let l = generator.column_or_literal(Kind::Int, left);
             let r = generator.column_or_literal(Kind::Int, right);
-            format!("{l} = {r}")
+            let operator = if !is_full && generator.choices.chance(15) { "IS NOT DISTINCT FROM" } else { "=" };
+            format!("{l} {operator} {r}")
         };
         let equal = pair(self);
         // PostgreSQL joins fully by equations only.
@@ -180,7 +187,7 @@ impl Generator {
         let column = |column: &str, kind: Kind| Column { text: format!("{name}.{column}"), kind };
         let nests = self.may_nest() && (lateral.is_some() || self.choices.chance(20));
         if nests {
-            let kinds: Vec<_> = (0..2 + self.choices.pick(2)).map(|_| *self.choices.one_of(&Kind::ALL)).collect();
+            let kinds: Vec<_> = (0..2 + self.choices.pick(2)).map(|_| Kind::pick(&mut self.choices)).collect();
             let visible = [lateral.unwrap_or_default(), outer].concat();
             let text = self.query(&kinds, &visible);
             let word = if lateral.is_some() { "LATERAL " } else { "" };
@@ -195,4 +202,9 @@ impl Generator {
         let (table, columns) = *self.choices.one_of(&TABLES);
         (format!("{table} {name}"), columns.iter().map(|(name, kind)| column(name, *kind)).collect())
     }
+}
+
+/// Whether exactly one column is called `k`, and holds integers.
+fn has_key(columns: &[Column]) -> bool {
+    columns.iter().filter(|column| column.text.ends_with(".k")).map(|column| column.kind).eq([Kind::Int])
 }

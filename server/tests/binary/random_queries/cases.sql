@@ -1,0 +1,54 @@
+-- Queries whose answers once differed from PostgreSQL's, one a line, over the tables of tables.rs.
+
+-- Groups over a join with a subquery that is unique in one of their keys
+SELECT k, count(*) FROM (SELECT d.k, m.v FROM (SELECT k FROM a GROUP BY k) d, m GROUP BY 1,2) q GROUP BY k;
+SELECT DISTINCT k FROM (SELECT d.k, m.v FROM (SELECT k FROM a GROUP BY k) d, m GROUP BY 1,2) q;
+SELECT k, v FROM (SELECT d.k, m.v FROM (SELECT k FROM a GROUP BY k) d, m GROUP BY 1,2) q ORDER BY k, v DESC LIMIT 2;
+SELECT count(*) FROM (SELECT d.k, m.v FROM (SELECT k FROM a GROUP BY k) d, m GROUP BY 1,2) q GROUP BY k, v;
+SELECT b.id FROM b LEFT JOIN (SELECT d.k, m.v FROM (SELECT k FROM a GROUP BY k) d, m GROUP BY 1,2) q ON q.k = b.k;
+SELECT k, sum(v) OVER (ORDER BY k) FROM (SELECT d.k, m.v FROM (SELECT k FROM a GROUP BY k) d, m GROUP BY 1,2) q;
+SELECT (SELECT count(*) FROM (SELECT 1 FROM a r1 JOIN (SELECT DISTINCT r0.v + k AS v FROM m) r2 ON r1.v = 3 GROUP BY r2.v) q) FROM a r0;
+SELECT k, v FROM (SELECT DISTINCT d.k, m.v FROM (SELECT DISTINCT k FROM a) d, m) q ORDER BY k, v DESC LIMIT 2;
+WITH d AS (SELECT k FROM a GROUP BY k) SELECT d.k, v, count(*) FROM d, m GROUP BY 1, 2 ORDER BY 1, 2 DESC LIMIT 2;
+
+-- Set operations that count equal rows
+SELECT f FROM m EXCEPT ALL SELECT 0.5::float8;
+SELECT k FROM e INTERSECT ALL SELECT 4;
+SELECT n, j, i, r FROM e EXCEPT ALL SELECT DISTINCT n, j, i, r FROM e;
+SELECT k, (SELECT count(*) FROM (SELECT k FROM e EXCEPT ALL SELECT a.k) q) FROM a;
+
+-- Values that are compared by a key
+SELECT '10'::jsonb > ALL (SELECT '9'::jsonb), '1.0'::jsonb IN (SELECT '1'::jsonb);
+SELECT k FROM e WHERE i IN (SELECT interval '24 hours') OR i > ANY (SELECT interval '800 hours');
+SELECT k FROM c WHERE (k, n) NOT IN (SELECT k, n / 1 FROM a WHERE k + n > 0) OR n > ALL (SELECT n / 4 FROM a WHERE n > 0);
+SELECT max(x), min(x), greatest(interval '1 day', '30 hours') FROM (VALUES (interval '1 day'), ('30 hours')) q(x);
+SELECT max(i) OVER (ORDER BY k, i ROWS 2 PRECEDING), rank() OVER (ORDER BY i) FROM e;
+SELECT greatest('9'::jsonb, '10'::jsonb), least(j, '10') FROM e;
+
+-- Types that DataFusion takes for text
+SELECT j FROM e UNION ALL SELECT DISTINCT CASE WHEN k > 1 THEN '9'::jsonb ELSE '[1]'::jsonb END FROM a;
+SELECT greatest(p, p), coalesce(p, 'a'::char(3)), (SELECT max(p) FROM e) FROM e;
+
+-- Aggregates of aggregates within IN
+SELECT k FROM a WHERE k IN (SELECT w FROM c WHERE 1 NOT IN (SELECT max(k) FROM m));
+SELECT k FROM a WHERE k IN (SELECT DISTINCT x FROM c, (SELECT max(k) AS x FROM m) q);
+
+-- Forms
+SELECT k ISNULL, k + v NOTNULL FROM a;
+SELECT (k, v) IS NULL, (k, v) IS NOT NULL, (k, v) IS DISTINCT FROM (1, NULL) FROM a;
+SELECT k, x FROM a FULL JOIN m USING (k) CROSS JOIN LATERAL (SELECT a.n + f AS x FROM b) q;
+SELECT g AS a, g AS b FROM generate_series(1, 3) g GROUP BY a, ROLLUP (b);
+SELECT '#' || -123456789012345678901234567890123456789012345678901234567890.50, '#' || 1e40, f < 1e300 FROM m;
+SELECT round(stddev(v), 2), round(sum(power(n, 2)), 1) FROM a;
+SELECT * FROM generate_series((SELECT min(at) FROM m), (SELECT max(at) FROM m), interval '1 day');
+SELECT k, generate_series(min(at), max(at), '1 day') FROM m GROUP BY k;
+SELECT k, generate_series(k, v, -2) FROM a;
+SELECT count(*) FROM a LEFT JOIN LATERAL (SELECT q.* FROM m, LATERAL (SELECT m.k + b.k FROM b) q) r ON a.k = 1, LATERAL (SELECT max(k) FROM c) z;
+
+-- Joins in which NULL equals NULL, beside others
+SELECT count(*) FROM a JOIN b ON a.k IS NOT DISTINCT FROM b.k WHERE a.s = b.s;
+SELECT count(*) FROM a, LATERAL (SELECT a.n, b.s FROM b) q WHERE a.s = q.s;
+SELECT count(*) FROM a JOIN b ON a.s = b.s JOIN m ON m.k IS NOT DISTINCT FROM a.k;
+SELECT count(*) FROM a JOIN b ON a.s IS NOT DISTINCT FROM b.s, m;
+SELECT count(*) FROM a LEFT JOIN b ON a.s IS NOT DISTINCT FROM b.s WHERE a.k = b.k;
+SELECT interval '1 day', 1.5, f FROM m EXCEPT SELECT interval '1 day', n, f FROM a, m WHERE a.s <> m.s;
