@@ -14,7 +14,7 @@ use futures::executor::block_on;
 use meridian_engine::segment::encoding::huffman::Codes;
 use meridian_engine::segment::encoding::selection::Selection;
 use meridian_engine::segment::encoding::{
-    Coders, Encoding, Input, binned, bytes, decimal, dictionary, integers, packed, plain, runs, split,
+    Coders, Input, binned, bytes, decimal, dictionary, integers, packed, plain, runs, split,
 };
 use meridian_engine::segment::{
     ROW_GROUP_ROWS_MAX, SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, write,
@@ -104,9 +104,7 @@ const DOUBLE_CODECS: [Codec; 7] = [
             let plan = decimal::estimate(values)?;
             encoded(values, |v, out| decimal::encode(v, &plan, &mut Codes::default(), out))
         },
-        decode: |bytes, rows| {
-            Values::Doubles(whole(rows, |all| decimal::decode(Encoding::Scaled, &mut Input::new(bytes), all)))
-        },
+        decode: |bytes, rows| Values::Doubles(whole(rows, |all| decimal::decode(&mut Input::new(bytes), all))),
     },
     Codec {
         name: "split",
@@ -165,7 +163,7 @@ const TEXT_CODECS: [Codec; 3] = [
         },
         decode: |bytes, rows| {
             texts(whole(rows, |all| {
-                let codes = dictionary::decode_codes(Encoding::Terms, &mut Input::new(bytes), all)?;
+                let codes = dictionary::decode_codes(&mut Input::new(bytes), all)?;
                 dictionary::spell(codes, None)
             }))
         },

@@ -2,6 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
+use arrow::error::ArrowError;
 use meridian_proto::Refusal;
 
 use crate::disk::DiskError;
@@ -68,4 +69,9 @@ impl From<DiskError> for Refusal {
             DiskError::Io { .. } => Self::Corruption(error.to_string()),
         }
     }
+}
+
+/// An Arrow kernel has refused rows of ours.
+pub(crate) fn flaw(error: ArrowError) -> EngineError {
+    EngineError::Rows(error.to_string())
 }

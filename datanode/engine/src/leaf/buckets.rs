@@ -15,28 +15,19 @@ use meridian_proto::time::bucket_start;
 use super::groups::{GroupStates, Groups, SUM_OF_INTEGERS};
 use super::known_pieces::KnownPieces;
 use super::measured::{Measured, can_measure};
+use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
-use super::row_group::{Loaded, RowGroupScan, flaw};
+use super::row_group::{Loaded, RowGroupScan};
 use super::runs::Runs;
 use super::within::within;
 use crate::disk::DiskFile;
-use crate::error::EngineError;
+use crate::error::{EngineError, flaw};
 use crate::pace::breathe_reading;
 use crate::scan::{Bound, Buckets, Grid, Measure, Value};
 
 /// Whether a search may use this many bytes in total. A row group for whose groups there is no memory is returned as
 /// rows, and their reader accounts for its own memory.
 pub type GroupMemory = Box<dyn Fn(usize) -> bool>;
-
-/// Selects series by columns that are constant within each of them.
-pub struct SeriesPredicate {
-    /// Positions in the table's schema.
-    pub columns: Vec<usize>,
-    pub test: SeriesTest,
-}
-
-/// Returns one answer per row of the columns, or `None` when they cannot be judged.
-pub type SeriesTest = Box<dyn Fn(&[ArrayRef]) -> Option<BooleanBuffer>>;
 
 /// State of one aggregation over one or several chunks.
 pub struct BucketSearch {

@@ -5,9 +5,8 @@ use arrow::buffer::NullBuffer;
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Decimal128Type, Float64Type, Int64Type};
 
-use super::row_group::flaw;
 use super::runs::integers;
-use crate::error::EngineError;
+use crate::error::{EngineError, flaw};
 use crate::scan::Measure;
 
 /// Rows or pieces, in the order of the row group.

@@ -7,22 +7,27 @@ use std::rc::Rc;
 use crate::scan::Series;
 use crate::statistics::Fact;
 
-mod buckets;
-mod cache;
-mod groups;
-mod known_pieces;
-mod measured;
 mod newest;
+mod predicate;
 mod ranges;
-mod row_group;
 mod runs;
-mod strips;
 mod within;
 
-pub use buckets::{BucketSearch, GroupMemory, SeriesPredicate, SeriesTest};
+mod cache;
+mod measured;
+
+mod groups;
+mod known_pieces;
+mod row_group;
+
+mod buckets;
+mod strips;
+
+pub use buckets::{BucketSearch, GroupMemory};
 pub use cache::{LEAF_CACHE_BYTES_MAX, LeafCache};
 pub use groups::GroupStates;
 pub(crate) use newest::Newest;
+pub use predicate::{SeriesPredicate, SeriesTest};
 pub use row_group::{Found, RowGroupScan};
 pub(crate) use strips::{Lie, Load, SortedBy, Strips, times_sorted};
 pub(crate) use within::within;

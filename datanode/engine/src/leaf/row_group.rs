@@ -9,18 +9,17 @@ use std::rc::Rc;
 use arrow::array::{Array, ArrayRef, BooleanArray, UInt32Array, new_empty_array};
 use arrow::buffer::BooleanBuffer;
 use arrow::compute::{filter, take};
-use arrow::error::ArrowError;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ColumnId, Ts};
 
-use super::buckets::SeriesPredicate;
 use super::cache::{EndRows, LeafCache};
 use super::newest::Newest;
+use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
 use super::runs::Runs;
 use super::within::within;
 use crate::disk::DiskFile;
-use crate::error::EngineError;
+use crate::error::{EngineError, flaw};
 use crate::pace::breathe_reading;
 use crate::scan::{Bound, Ends, Series, Value};
 use crate::segment::SegmentReader;
@@ -624,8 +623,4 @@ fn ends_of(bound: &Bound) -> Option<(i64, i64)> {
 
 fn missing_column(column: &Column) -> EngineError {
     EngineError::Rows(format!("column {} was not read", column.id))
-}
-
-pub(super) fn flaw(error: ArrowError) -> EngineError {
-    EngineError::Rows(error.to_string())
 }

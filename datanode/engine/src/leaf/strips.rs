@@ -14,13 +14,13 @@ use arrow::compute::{cast, take};
 use arrow::datatypes::{DataType, Int64Type};
 use meridian_proto::schema::Column;
 
-use super::buckets::SeriesPredicate;
+use super::predicate::SeriesPredicate;
 use super::ranges::RowRanges;
-use super::row_group::{Found, Loaded, RowGroupScan, flaw};
+use super::row_group::{Found, Loaded, RowGroupScan};
 use super::runs::{Runs, integers};
 use super::within::within;
 use crate::disk::DiskFile;
-use crate::error::EngineError;
+use crate::error::{EngineError, flaw};
 use crate::order::{KeyRows, Keys};
 use crate::scan::{SortColumn, Value};
 use crate::statistics::{Known, PieceStatistics};

@@ -16,7 +16,6 @@ use super::encode::ColumnEncoder;
 use super::encoding::selection::Selection;
 use super::footer::Footer;
 use super::pieces::{PieceColumn, Pieces};
-use super::{SEGMENT_VERSION, SEGMENT_VERSION_MIN};
 
 pub use file::segment_arbitrary;
 
@@ -101,12 +100,10 @@ fn spelled(terms: &Terms) -> ArrayRef {
     take(&terms.entries, &codes, None).expect("codes lie within their dictionary")
 }
 
-/// Decodes the bytes as the footer of a file of 1 MiB, once for each version.
+/// Decodes the bytes as the footer of a file of 1 MiB.
 #[doc(hidden)]
 pub fn footer_arbitrary(bytes: &[u8]) {
-    for version in SEGMENT_VERSION_MIN..=SEGMENT_VERSION {
-        let _ = black_box(Footer::decode(version, bytes, 1 << 20).map(|footer| footer.memory_bytes()));
-    }
+    let _ = black_box(Footer::decode(bytes, 1 << 20).map(|footer| footer.memory_bytes()));
 }
 
 /// Decodes the bytes as a bundle. Byte 0 selects the statistics of a type of [`types`], or a directory if it is

@@ -19,7 +19,7 @@ use super::encoding::decimal::{self, Float};
 use super::encoding::plain::{self, Fixed};
 use super::encoding::selection::Selection;
 use super::encoding::{DECODED_BYTES_MAX, Encoding, Flaw, Input, bitmap, check_decoded_bytes};
-use super::encoding::{constant, dictionary, integers, real, split};
+use super::encoding::{constant, dictionary, integers, split};
 use super::page::{Parts, unframe};
 
 const WRONG_ENCODING: Flaw = Flaw("the page's encoding does not fit the column's type");
@@ -57,13 +57,13 @@ pub fn decode_rows(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>) -
 pub fn decode_terms(page: &[u8], sql_type: &SqlType, selection: &Selection<'_>) -> Result<Terms, Flaw> {
     let values_max = values_bytes_max(sql_type, selection.rows());
     let Parts { encoding, mask, values } = unframe(page, selection.rows(), values_max)?;
-    if !matches!(encoding, Encoding::Dictionary | Encoding::Terms) {
+    if encoding != Encoding::Terms {
         return Err(WRONG_ENCODING);
     }
     let nulls = mask.map(|mask| BooleanBuffer::new(mask.into(), 0, selection.rows()));
     let nulls = nulls.map(|nulls| NullBuffer::new(selection.pick_bits(nulls)));
     let mut input = Input::new(&values);
-    let codes = dictionary::decode_codes(encoding, &mut input, selection)?;
+    let codes = dictionary::decode_codes(&mut input, selection)?;
     input.finish()?;
     Ok(Terms { entries: bytes_array(codes.entries, sql_type, None)?, codes: codes.rows.into_each(), nulls })
 }
@@ -225,10 +225,9 @@ impl Page<'_> {
         let values = match self.encoding {
             Encoding::Plain => plain::decode(input, selection)?,
             Encoding::Constant => constant::decode(input, selection.count())?,
-            Encoding::Decimal | Encoding::Scaled => decimal::decode(self.encoding, input, selection)?,
+            Encoding::Scaled => decimal::decode(input, selection)?,
             Encoding::Ordered => integers::decode_nested(input, selection, T::Native::of_ordered)?,
             Encoding::Split => split::decode(input, selection)?,
-            Encoding::Real => selection.pick(real::decode(input, selection.rows())?),
             _ => return Err(WRONG_ENCODING),
         };
         self.primitive::<T>(values, sql_type.arrow())
@@ -236,7 +235,7 @@ impl Page<'_> {
 
     fn decimals(&mut self, sql_type: &SqlType) -> Result<ArrayRef, Flaw> {
         let values = match self.encoding {
-            Encoding::Dictionary | Encoding::Terms => {
+            Encoding::Terms => {
                 self.sixteen_bytes()?.as_chunks::<16>().0.iter().map(|b| i128::from_le_bytes(*b)).collect()
             }
             _ => self.integers(i128::from)?,
@@ -250,7 +249,7 @@ impl Page<'_> {
         match self.encoding {
             Encoding::Plain => Ok(plain::decode::<[u8; 16]>(&mut self.input, self.selection)?.into_flattened()),
             Encoding::Constant => Ok(self.input.take(16)?.repeat(self.selection.count())),
-            Encoding::Dictionary | Encoding::Terms => {
+            Encoding::Terms => {
                 let decoded = dictionary::spell(self.codes()?, None)?;
                 if decoded.offsets.windows(2).any(|span| span[1] - span[0] != 16) {
                     return Err(Flaw("an entry of fixed width has another length"));
@@ -297,7 +296,7 @@ impl Page<'_> {
         match self.encoding {
             Encoding::Bytes => bytes::decode(&mut self.input, self.selection),
             Encoding::Constant => bytes::decode_constant(self.input.rest(), self.selection.count(), nulls),
-            Encoding::Dictionary | Encoding::Terms => {
+            Encoding::Terms => {
                 let nulls = nulls.cloned();
                 dictionary::spell(self.codes()?, nulls.as_ref())
             }
@@ -306,6 +305,6 @@ impl Page<'_> {
     }
 
     fn codes(&mut self) -> Result<dictionary::Codes, Flaw> {
-        dictionary::decode_codes(self.encoding, &mut self.input, self.selection)
+        dictionary::decode_codes(&mut self.input, self.selection)
     }
 }

@@ -1,7 +1,7 @@
-//! The footer: columns, sort key, row groups, pages, zone maps, and since version 3 the pieces of row groups. The
+//! The footer: columns, sort key, row groups, pages, zone maps, and the pieces of row groups. The
 //! footer is serialised with rkyv, so that it is checked once when a file is opened and then read in place.
 
-use meridian_proto::ids::ColumnId;
+use meridian_proto::ids::{ColumnId, SegmentId, Ts};
 use meridian_proto::types::SqlType;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Serialize};
@@ -12,14 +12,12 @@ use super::format::HEADER_BYTES;
 use super::page::{PAGE_CHECKSUM_BYTES, PAGE_HEADER_BYTES};
 use super::zone::Zone;
 
-/// First version whose footers contain pieces.
-const PIECES_VERSION: u32 = 3;
 /// The longest name of a type, `numeric(38,-37)[]` and the like. Bounds the recursion of its parser.
 const TYPE_NAME_BYTES_MAX: usize = 64;
 
-/// Contents of a file of format version 1 or 2.
+/// The columns and row groups of a file.
 #[derive(Clone, Debug, Archive, Serialize)]
-pub struct FooterV1 {
+pub struct FooterContents {
     /// Columns in the order of the table's schema when the file was written.
     pub columns: Vec<FooterColumn>,
     pub segment_by: Vec<u16>,
@@ -73,10 +71,10 @@ pub struct FooterPage {
     pub zone: Zone,
 }
 
-/// Contents of a file of format version 3.
+/// The footer as the file stores it.
 #[derive(Clone, Debug, Archive, Serialize)]
-pub struct FooterV3 {
-    pub contents: FooterV1,
+pub struct FooterV5 {
+    pub contents: FooterContents,
     /// Pieces of each row group; absent where they would not pay.
     pub pieces: Vec<Option<FooterPieces>>,
 }
@@ -108,56 +106,59 @@ pub struct FooterPlace {
     pub bytes: u32,
 }
 
+/// Facts about a segment file.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SegmentSummary {
+    pub segment: SegmentId,
+    pub rows: u64,
+    pub row_groups: usize,
+    pub file_bytes: u64,
+    /// Range of the time column, both ends inclusive; `None` without one, or when all times are NULL.
+    pub time: Option<(i64, i64)>,
+    /// Range of the commit timestamps, both ends inclusive; `None` for a staged run or without rows.
+    pub commits: Option<(Ts, Ts)>,
+}
+
 /// A validated footer.
 pub struct Footer {
     bytes: AlignedVec,
-    has_pieces: bool,
     columns: Vec<(ColumnId, SqlType)>,
 }
 
-impl FooterV3 {
+impl FooterV5 {
     pub fn encode(&self) -> Result<AlignedVec, rkyv::rancor::Error> {
         rkyv::to_bytes(self)
     }
 }
 
 impl Footer {
-    /// Validates the bytes of a file of that version: the archive itself, then that every page lies between the header
+    /// Validates the bytes of a footer: the archive itself, then that every page lies between the header
     /// and `pages_end`.
-    pub fn decode(version: u32, bytes: &[u8], pages_end: u64) -> Result<Self, String> {
+    pub fn decode(bytes: &[u8], pages_end: u64) -> Result<Self, String> {
         let mut aligned = AlignedVec::with_capacity(bytes.len());
         aligned.extend_from_slice(bytes);
         let invalid = |error: rkyv::rancor::Error| format!("the footer is not valid: {error}");
-        let has_pieces = version >= PIECES_VERSION;
-        let contents = if has_pieces {
-            let archived = rkyv::access::<ArchivedFooterV3, _>(&aligned).map_err(invalid)?;
-            check_pieces(archived, pages_end)?;
-            &archived.contents
-        } else {
-            rkyv::access::<ArchivedFooterV1, _>(&aligned).map_err(invalid)?
-        };
+        let archived = rkyv::access::<ArchivedFooterV5, _>(&aligned).map_err(invalid)?;
+        check_pieces(archived, pages_end)?;
+        let contents = &archived.contents;
         let columns = columns(contents)?;
         check_row_groups(contents, pages_end)?;
-        Ok(Self { bytes: aligned, has_pieces, columns })
+        Ok(Self { bytes: aligned, columns })
     }
 
     /// The footer, read in place.
-    pub fn get(&self) -> &ArchivedFooterV1 {
-        match self.with_pieces() {
-            Some(footer) => &footer.contents,
-            // SAFETY: `decode` validated exactly these bytes as this type, and nothing changes them.
-            None => unsafe { rkyv::access_unchecked::<ArchivedFooterV1>(&self.bytes) },
-        }
+    pub fn get(&self) -> &ArchivedFooterContents {
+        &self.archived().contents
     }
 
     /// The pieces of a row group.
     pub fn pieces(&self, row_group: usize) -> Option<&ArchivedFooterPieces> {
-        self.with_pieces()?.pieces[row_group].as_ref()
+        self.archived().pieces[row_group].as_ref()
     }
 
-    fn with_pieces(&self) -> Option<&ArchivedFooterV3> {
+    fn archived(&self) -> &ArchivedFooterV5 {
         // SAFETY: `decode` validated exactly these bytes as this type, and nothing changes them.
-        self.has_pieces.then(|| unsafe { rkyv::access_unchecked::<ArchivedFooterV3>(&self.bytes) })
+        unsafe { rkyv::access_unchecked::<ArchivedFooterV5>(&self.bytes) }
     }
 
     /// Columns in the order of pages.
@@ -171,7 +172,7 @@ impl Footer {
     }
 }
 
-fn columns(footer: &ArchivedFooterV1) -> Result<Vec<(ColumnId, SqlType)>, String> {
+fn columns(footer: &ArchivedFooterContents) -> Result<Vec<(ColumnId, SqlType)>, String> {
     let mut columns = Vec::with_capacity(footer.columns.len());
     for column in footer.columns.iter() {
         let name = column.sql_type.as_str();
@@ -182,7 +183,7 @@ fn columns(footer: &ArchivedFooterV1) -> Result<Vec<(ColumnId, SqlType)>, String
     Ok(columns)
 }
 
-fn check_row_groups(footer: &ArchivedFooterV1, pages_end: u64) -> Result<(), String> {
+fn check_row_groups(footer: &ArchivedFooterContents, pages_end: u64) -> Result<(), String> {
     let mut rows = 0;
     for (number, group) in footer.row_groups.iter().enumerate() {
         let wrong = |what: &str| Err(format!("row group {number} {what}"));
@@ -201,7 +202,7 @@ fn check_row_groups(footer: &ArchivedFooterV1, pages_end: u64) -> Result<(), Str
     if rows != footer.rows { Err("the row groups have not as many rows as the file".to_owned()) } else { Ok(()) }
 }
 
-fn check_pieces(footer: &ArchivedFooterV3, pages_end: u64) -> Result<(), String> {
+fn check_pieces(footer: &ArchivedFooterV5, pages_end: u64) -> Result<(), String> {
     let contents = &footer.contents;
     if footer.pieces.len() != contents.row_groups.len() {
         return Err("the footer has not one list of pieces for each row group".to_owned());
@@ -233,4 +234,9 @@ fn is_inside(page: &ArchivedFooterPage, pages_end: u64) -> bool {
 fn is_between(offset: u64, bytes: u32, pages_end: u64) -> bool {
     let end = offset.checked_add(bytes.into());
     offset >= HEADER_BYTES as u64 && bytes >= PAGE_CHECKSUM_BYTES as u32 && end.is_some_and(|end| end <= pages_end)
+}
+
+/// The least range that contains both.
+pub(super) fn widen<T: Ord>(a: (T, T), b: (T, T)) -> (T, T) {
+    (a.0.min(b.0), a.1.max(b.1))
 }

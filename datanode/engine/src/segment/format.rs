@@ -32,7 +32,7 @@ use std::path::Path;
 
 use meridian_proto::ids::{ChunkId, ClusterId, SchemaVersion, SegmentId, TableId};
 
-use super::{SEGMENT_VERSION, SEGMENT_VERSION_MIN, page};
+use super::{SEGMENT_VERSION, page};
 use crate::error::EngineError;
 
 /// Bytes before the first page.
@@ -105,8 +105,8 @@ impl Header {
 
 fn checked_version(path: &Path, version: u32) -> Result<u32, EngineError> {
     match version {
-        SEGMENT_VERSION_MIN..=SEGMENT_VERSION => Ok(version),
-        0 => Err(EngineError::corruption(path, 8, "there is no format version 0")),
+        SEGMENT_VERSION => Ok(version),
+        ..SEGMENT_VERSION => Err(EngineError::corruption(path, 8, format!("no release wrote version {version}"))),
         found => Err(EngineError::NewerFormat { path: path.to_owned(), found, known: SEGMENT_VERSION }),
     }
 }

@@ -17,10 +17,13 @@ mod footer;
 mod format;
 
 mod bundle;
+mod pieces;
+
 mod page_cache;
 mod piece_writer;
-mod pieces;
 mod reader;
+
+mod piece_reader;
 mod statistics;
 mod writer;
 
@@ -31,16 +34,15 @@ mod tests;
 
 pub use arbitrary::{decode_arbitrary, footer_arbitrary, pieces_arbitrary, round_trip_arbitrary, segment_arbitrary};
 pub use decode::Terms;
+pub use footer::SegmentSummary;
 pub use page_cache::{FilePages, PageCache, PageCacheFigures, ReadAhead};
 pub use pieces::{PieceColumn, Pieces};
 pub use reader::{Commits, RowGroup, RowGroupRows, SegmentExpectation, SegmentReader};
 pub use statistics::ZoneStatistics;
-pub use writer::{SegmentLimits, SegmentRows, SegmentSpec, SegmentSummary, write};
+pub use writer::{SegmentLimits, SegmentRows, SegmentSpec, write};
 
-/// Version of new files, and the newest that can be read.
+/// Version of new files, and the only one that can be read.
 pub const SEGMENT_VERSION: u32 = 5;
-/// The oldest version that can be read.
-pub const SEGMENT_VERSION_MIN: u32 = 1;
 /// Most rows of a row group in new files.
 pub const ROW_GROUP_ROWS_MAX: usize = 64 << 10;
 /// Most rows of a row group that a reader accepts: 16 times more than are written, so that later releases may write

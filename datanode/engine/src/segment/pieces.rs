@@ -3,22 +3,16 @@
 //! values. The reader checks whether the rows are visible (R30).
 
 use std::ops::Range;
-use std::rc::Rc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array};
 use arrow::buffer::BooleanBuffer;
 use arrow::datatypes::{DECIMAL128_MAX_PRECISION, Int64Type};
-use meridian_proto::schema::Column;
 use meridian_proto::types::SqlType;
 
 use super::bundle;
 use super::decode;
 use super::encode::ColumnEncoder;
 use super::encoding::Flaw;
-use super::footer::ArchivedFooterPieces;
-use super::page_cache::Held;
-use super::reader::{PagePlace, SegmentReader, What};
-use crate::disk::DiskFile;
 use crate::error::EngineError;
 
 /// Directory of a row group's pieces.
@@ -193,76 +187,5 @@ pub(super) fn sum_type(sql_type: &SqlType) -> SqlType {
         SqlType::Float4 | SqlType::Float8 => SqlType::Float8,
         SqlType::Numeric(Some((_, scale))) => SqlType::Numeric(Some((DECIMAL128_MAX_PRECISION, *scale))),
         _ => SqlType::Int8,
-    }
-}
-
-impl<F: DiskFile> SegmentReader<F> {
-    /// The pieces of a row group; `None` where the file has none.
-    pub async fn pieces(&self, row_group: usize) -> Result<Option<Rc<Pieces>>, EngineError> {
-        let Some(footer) = self.footer().pieces(row_group) else { return Ok(None) };
-        let place = PagePlace::of_bundle(&footer.directory, What::Pieces { row_group });
-        if let Some(Held::Pieces(pieces)) = self.held(place) {
-            return Ok(Some(pieces));
-        }
-        let stored = self.load(vec![place], false).await?;
-        let rows = self.row_group(row_group).rows;
-        let pieces =
-            Pieces::decode(stored.get(place), footer.width_us.to_native(), footer.count.to_native() as usize, rows);
-        let pieces = Rc::new(pieces.map_err(|flaw| self.damage(place, flaw.0))?);
-        self.hold(place, &Held::Pieces(Rc::clone(&pieces)));
-        Ok(Some(pieces))
-    }
-
-    /// Statistics of a column in each piece. `None` without pieces, and for all but integers, floats, numerics and the
-    /// time that rows are sorted by.
-    pub async fn piece_statistics(
-        &self,
-        row_group: usize,
-        column: &Column,
-    ) -> Result<Option<Rc<PieceColumn>>, EngineError> {
-        Ok(self.piece_columns(row_group, std::slice::from_ref(column)).await?.pop().flatten())
-    }
-
-    /// Like [`Self::piece_statistics`], for several columns with few reads.
-    pub async fn piece_columns(
-        &self,
-        row_group: usize,
-        columns: &[Column],
-    ) -> Result<Vec<Option<Rc<PieceColumn>>>, EngineError> {
-        let Some(footer) = self.footer().pieces(row_group) else { return Ok(vec![None; columns.len()]) };
-        let mut found = Vec::with_capacity(columns.len());
-        let mut missing = Vec::new();
-        for (at, column) in columns.iter().enumerate() {
-            let Some(place) = self.piece_place(row_group, footer, column) else {
-                found.push(None);
-                continue;
-            };
-            match self.held(place) {
-                Some(Held::PieceColumn(column)) => found.push(Some(column)),
-                _ => {
-                    found.push(None);
-                    missing.push((at, place));
-                }
-            }
-        }
-        let stored = self.load(missing.iter().map(|(_, place)| *place).collect(), false).await?;
-        for (at, place) in missing {
-            let count = footer.count.to_native() as usize;
-            let column = PieceColumn::decode(stored.get(place), &columns[at].sql_type, count);
-            let column = Rc::new(column.map_err(|flaw| self.damage(place, flaw.0))?);
-            self.hold(place, &Held::PieceColumn(Rc::clone(&column)));
-            found[at] = Some(column);
-        }
-        Ok(found)
-    }
-
-    /// Position of a column's statistics; `None` when it has none, or has another type in the file.
-    fn piece_place(&self, row_group: usize, footer: &ArchivedFooterPieces, column: &Column) -> Option<PagePlace> {
-        let position = self.position_of(column.id)?;
-        if self.footer().columns()[position].1 != column.sql_type {
-            return None;
-        }
-        let of = footer.columns.iter().find(|of| usize::from(of.position.to_native()) == position)?;
-        Some(PagePlace::of_bundle(&of.place, What::PieceColumn { row_group, column: column.id }))
     }
 }

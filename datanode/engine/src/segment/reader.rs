@@ -17,11 +17,13 @@ use meridian_proto::types::SqlType;
 use super::decode::{self, Terms};
 use super::encoding::Encoding;
 use super::encoding::selection::Selection;
-use super::footer::{ArchivedFooterCommits, ArchivedFooterPage, ArchivedFooterPlace, ArchivedFooterRowGroup, Footer};
+use super::footer::{
+    ArchivedFooterCommits, ArchivedFooterPage, ArchivedFooterPlace, ArchivedFooterRowGroup, Footer, SegmentSummary,
+    widen,
+};
 use super::format::{HEADER_BYTES, Header, TRAILER_BYTES, Trailer};
 use super::page::{self, PAGE_CHECKSUM_BYTES};
 use super::page_cache::{FilePages, Held, ReadAhead};
-use super::writer::{SegmentSummary, widen};
 use crate::disk::simulated::{Overlooked, overlooks};
 use crate::disk::{Disk, DiskFile, ReadBuffer};
 use crate::error::EngineError;
@@ -422,7 +424,7 @@ impl<F: DiskFile> SegmentReader<F> {
         let is_bytes = matches!(column.sql_type, SqlType::Text | SqlType::Varchar(_) | SqlType::Bytea);
         let Some(at) = self.positions(std::slice::from_ref(column))?[0].filter(|_| is_bytes) else { return Ok(None) };
         let page = &self.footer.get().row_groups[row_group].pages[at];
-        if !matches!(Encoding::from_code(page.encoding), Some(Encoding::Terms | Encoding::Dictionary)) {
+        if page.encoding != Encoding::Terms.code() {
             return Ok(None);
         }
         let place = PagePlace::of_page(page, What::Column { row_group, column: column.id });
@@ -572,7 +574,7 @@ async fn read_footer<F: DiskFile>(
     if page::checksum(header.chunk, header.segment, trailer.footer_offset, bytes) != trailer.footer_checksum {
         return Err(damage("footer checksum mismatch".to_owned()));
     }
-    Footer::decode(header.version, bytes, trailer.footer_offset).map_err(damage)
+    Footer::decode(bytes, trailer.footer_offset).map_err(damage)
 }
 
 fn describe(group: &ArchivedFooterRowGroup) -> RowGroup {

@@ -13,8 +13,8 @@ use meridian_proto::schema::TableSchema;
 
 use super::encode::{ColumnEncoder, PageFacts};
 use super::footer::{
-    FooterColumn, FooterCommits, FooterPage, FooterPieceColumn, FooterPieces, FooterPlace, FooterRange, FooterRowGroup,
-    FooterV1, FooterV3,
+    FooterColumn, FooterCommits, FooterContents, FooterPage, FooterPieceColumn, FooterPieces, FooterPlace, FooterRange,
+    FooterRowGroup, FooterV5, SegmentSummary, widen,
 };
 use super::format::{Header, TRAILER_BYTES, Trailer};
 use super::piece_writer::{self, FoundPieces, WIDTHS_US};
@@ -66,19 +66,6 @@ impl Default for SegmentLimits {
     fn default() -> Self {
         Self { row_group_rows_max: ROW_GROUP_ROWS_MAX, row_group_bytes_max: ROW_GROUP_BYTES_MAX }
     }
-}
-
-/// Facts about a segment file.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct SegmentSummary {
-    pub segment: SegmentId,
-    pub rows: u64,
-    pub row_groups: usize,
-    pub file_bytes: u64,
-    /// Range of the time column, both ends inclusive; `None` without one, or when all times are NULL.
-    pub time: Option<(i64, i64)>,
-    /// Range of the commit timestamps, both ends inclusive; `None` for a staged run or without rows.
-    pub commits: Option<(Ts, Ts)>,
 }
 
 /// Writes the rows into a new file of the directory. It is durable, name and contents, when this returns.
@@ -536,7 +523,7 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
     }
 
     async fn finish(mut self) -> Result<SegmentSummary, EngineError> {
-        let footer = FooterV3 { pieces: std::mem::take(&mut self.pieces), contents: self.contents() };
+        let footer = FooterV5 { pieces: std::mem::take(&mut self.pieces), contents: self.contents() };
         let bytes = footer.encode().map_err(|error| EngineError::Rows(format!("the footer: {error}")))?;
         let footer_offset = self.position + self.buffer.len() as u64;
         let trailer = Trailer {
@@ -557,13 +544,13 @@ impl<'a, F: DiskFile> SegmentWriter<'a, F> {
         Ok(summary(self.header.segment, self.position, &footer))
     }
 
-    fn contents(&mut self) -> FooterV1 {
+    fn contents(&mut self) -> FooterContents {
         let column = |column: &meridian_proto::schema::Column| FooterColumn {
             id: column.id.0,
             sql_type: column.sql_type.stored_name(),
         };
         let row_groups = std::mem::take(&mut self.row_groups);
-        FooterV1 {
+        FooterContents {
             columns: self.spec.schema.columns.iter().map(column).collect(),
             segment_by: self.spec.sort.segment_by.iter().map(|id| id.0).collect(),
             time_column: self.spec.sort.time.map(|id| id.0),
@@ -585,7 +572,7 @@ fn whole(group: &[SegmentRows], at: usize) -> Result<ArrayRef, EngineError> {
     }
 }
 
-fn summary(segment: SegmentId, file_bytes: u64, footer: &FooterV1) -> SegmentSummary {
+fn summary(segment: SegmentId, file_bytes: u64, footer: &FooterContents) -> SegmentSummary {
     let times = footer.row_groups.iter().filter_map(|group| group.time).map(|time| (time.min, time.max));
     let commits = footer.row_groups.iter().filter_map(|group| group.commits.as_ref());
     let commits = commits.map(|commits| (Ts(commits.min), Ts(commits.max)));
@@ -597,9 +584,4 @@ fn summary(segment: SegmentId, file_bytes: u64, footer: &FooterV1) -> SegmentSum
         time: times.reduce(widen),
         commits: commits.reduce(widen),
     }
-}
-
-/// The least range that contains both.
-pub(super) fn widen<T: Ord>(a: (T, T), b: (T, T)) -> (T, T) {
-    (a.0.min(b.0), a.1.max(b.1))
 }

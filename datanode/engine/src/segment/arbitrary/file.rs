@@ -2,10 +2,9 @@
 //!
 //! ```text
 //! offset  size  field
-//!      0     1  the format version, less 1, modulo those that are read
-//!      1     2  bytes f of the footer, little endian
-//!      3     f  the footer
-//!    3+f     -  what stands between header and footer
+//!      0     2  bytes f of the footer, little endian
+//!      2     f  the footer
+//!    2+f     -  what stands between header and footer
 //! ```
 
 use std::path::{Path, PathBuf};
@@ -51,11 +50,10 @@ pub fn segment_arbitrary(bytes: &[u8]) {
 
 /// The file with a valid header and valid checksums.
 fn file_of(bytes: &[u8]) -> Option<Vec<u8>> {
-    let ([version, length @ ..], rest) = bytes.split_first_chunk::<3>()?;
-    let version = u32::from(*version) % SEGMENT_VERSION + 1;
+    let (length, rest) = bytes.split_first_chunk::<2>()?;
     let (footer, body) = rest.split_at(usize::from(u16::from_le_bytes(*length)).min(rest.len()));
     let header = Header {
-        version,
+        version: SEGMENT_VERSION,
         cluster: CLUSTER,
         chunk: CHUNK,
         segment: SEGMENT,
@@ -65,7 +63,7 @@ fn file_of(bytes: &[u8]) -> Option<Vec<u8>> {
     let mut file = header.encode();
     file.extend_from_slice(body);
     let footer_offset = file.len() as u64;
-    if let Ok(footer) = Footer::decode(version, footer, footer_offset) {
+    if let Ok(footer) = Footer::decode(footer, footer_offset) {
         vouch_for_pages(&mut file, &footer);
     }
     file.extend_from_slice(footer);

@@ -8,7 +8,7 @@
 //! ```text
 //! offset  size  field
 //!      0     1  bits l within a bin, 0..=56; bit 7: differences, else offsets
-//!      1     1  binary logarithm of the rows in a block, 6..=10; 0: 1024 rows, as in version 3
+//!      1     1  binary logarithm of the rows in a block, 6..=10
 //!      2     2  zero
 //!      4     4  number of exceptions e
 //!      8     8  what offsets count from, f; zero with differences
@@ -257,7 +257,6 @@ fn read_body<'a>(input: &mut Input<'a>, selection: &Selection<'_>) -> Result<Bod
     let count = input.u32()? as usize;
     let (from, base, unit) = (input.i64()?, input.i64()?, input.i64()?);
     let block_rows = match block {
-        0 => BLOCK,
         6..=10 => 1 << block,
         _ => return Err(Flaw("a page of binned integers has blocks of an impossible size")),
     };

@@ -6,20 +6,19 @@
 //!
 //! ```text
 //! offset  size  field
-//!      0     1  scale s, 0..=17; in version 1, 0..=4
+//!      0     1  scale s, 0..=17
 //!      1     3  zero
 //!      4     4  number of exceptions e
 //!      8   4*e  row of each exception, ascending
 //!     ..   w*e  its bits: 8 bytes each for float8, 4 for float4
-//!     ..     n  value * 10^s as integers with the number of their encoding; an exception's row repeats the one before;
-//!               in version 1 always packed, without a number
+//!     ..     n  value * 10^s as integers with the number of their encoding; an exception's row repeats the one before
 //! ```
 
 use super::exceptions::Exceptions;
 use super::huffman::Codes;
 use super::plain::Fixed;
 use super::selection::Selection;
-use super::{Encoding, Flaw, Input, integers, packed};
+use super::{Flaw, Input, integers};
 
 /// Divisors by scale, each exact.
 const POWERS: [f64; 18] =
@@ -198,8 +197,8 @@ pub fn encode<T: Float>(values: &[T], plan: &Plan, known: &mut Codes, out: &mut 
     integers::encode_nested(&plan.integers, &plan.plan, known, out);
 }
 
-/// Decodes a page that is [`Encoding::Scaled`], or version 1's [`Encoding::Decimal`].
-pub fn decode<T: Float>(encoding: Encoding, input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Vec<T>, Flaw> {
+/// Decodes a page that is [`Scaled`](super::Encoding::Scaled).
+pub fn decode<T: Float>(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Vec<T>, Flaw> {
     let [scale, zeros @ ..] = input.array::<4>()?;
     let power = *POWERS.get(usize::from(scale)).ok_or(Flaw("a decimal scale is out of range"))?;
     let count = input.u32()? as usize;
@@ -209,10 +208,9 @@ pub fn decode<T: Float>(encoding: Encoding, input: &mut Input<'_>, selection: &S
     let exceptions = Exceptions::read(input, count, selection.rows())?;
     let raw = input.take(count * T::WIDTH_BYTES)?;
     let shifted = |integer: i64| f64::from_bits((integer as u64).wrapping_add(MAGIC.to_bits())) - MAGIC;
-    let mut values = match (encoding, scale) {
-        (Encoding::Decimal, _) => packed::decode(input, selection, |integer| T::from_f64(shifted(integer) / power))?,
+    let mut values = match scale {
         // Without places there is no division, which takes longer than all the rest.
-        (_, 0) => integers::decode_nested(input, selection, |integer| T::from_f64(shifted(integer)))?,
+        0 => integers::decode_nested(input, selection, |integer| T::from_f64(shifted(integer)))?,
         _ => integers::decode_nested(input, selection, |integer| T::from_f64(shifted(integer) / power))?,
     };
     let mut start = 0;
@@ -229,6 +227,7 @@ pub fn decode<T: Float>(encoding: Encoding, input: &mut Input<'_>, selection: &S
 mod tests {
     use rand::{Rng, SeedableRng};
 
+    use super::super::Encoding;
     use super::*;
 
     fn check<T: Float>(values: &[T]) -> Option<usize> {
@@ -241,7 +240,7 @@ mod tests {
         let mut input = Input::new(&bytes);
         let all = 0..values.len();
         let selection = Selection::new(values.len(), std::slice::from_ref(&all));
-        let back = decode::<T>(Encoding::Scaled, &mut input, &selection).unwrap();
+        let back = decode::<T>(&mut input, &selection).unwrap();
         input.finish().unwrap();
         assert!(values.iter().zip(&back).all(|(a, b)| a.same_bits(*b)));
         Some(bytes.len())

@@ -7,8 +7,6 @@
 //!     ..     n  a code 0..d for each row: integers with the number of their encoding; a NULL row repeats the code
 //!               of the row before
 //! ```
-//!
-//! In version 1 the entries are no section and the codes always packed, without a number.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasherDefault, Hasher};
@@ -132,23 +130,19 @@ impl CodeRows {
     }
 }
 
-/// Decodes a page that is [`Encoding::Terms`], or version 1's [`Encoding::Dictionary`].
-pub fn decode_codes(encoding: Encoding, input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Codes, Flaw> {
+/// Decodes a page that is [`Encoding::Terms`].
+pub fn decode_codes(input: &mut Input<'_>, selection: &Selection<'_>) -> Result<Codes, Flaw> {
     let count = input.u32()? as usize;
     if count == 0 || count > ENTRIES_MAX {
         return Err(Flaw("a dictionary has an impossible number of entries"));
     }
     // A code that does not fit into u32 must not turn into a valid one.
     let code = |code| u32::try_from(code).unwrap_or(u32::MAX);
-    let (entries, rows) = if encoding == Encoding::Dictionary {
-        (super::bytes::decode_all(input, count)?, CodeRows::Each(packed::decode(input, selection, code)?))
-    } else {
-        let stored = section::read(input, DECODED_BYTES_MAX)?;
-        let mut stored = Input::new(&stored);
-        let entries = super::bytes::decode_all(&mut stored, count)?;
-        stored.finish()?;
-        (entries, decode_rows(input, selection, code)?)
-    };
+    let stored = section::read(input, DECODED_BYTES_MAX)?;
+    let mut stored = Input::new(&stored);
+    let entries = super::bytes::decode_all(&mut stored, count)?;
+    stored.finish()?;
+    let rows = decode_rows(input, selection, code)?;
     if rows.max() as usize >= count {
         return Err(Flaw("a code points outside its dictionary"));
     }

@@ -4,7 +4,7 @@
 use super::huffman::Codes;
 use super::plain::Fixed;
 use super::selection::Selection;
-use super::{Encoding, Flaw, Input, binned, coded, constant, packed, runs};
+use super::{Encoding, Flaw, Input, binned, constant, packed, runs};
 
 /// Binned integers are read more slowly than packed ones. So they must save 1 / 10 of the bytes, or two bits a value if
 /// that is less.
@@ -91,7 +91,6 @@ pub fn decode<T: Copy + Default>(
         Encoding::Runs => runs::decode(input, selection, convert),
         Encoding::Packed => packed::decode(input, selection, convert),
         Encoding::Binned => binned::decode(input, selection, convert),
-        Encoding::Coded => coded::decode(input, selection.rows(), convert).map(|all| selection.pick(all)),
         _ => Err(Flaw("integers have an encoding of another kind")),
     }
 }

@@ -10,7 +10,6 @@ pub mod binned;
 pub mod bitmap;
 pub mod bitpack;
 pub mod bytes;
-pub mod coded;
 pub mod constant;
 pub mod decimal;
 pub mod dictionary;
@@ -19,7 +18,6 @@ pub mod huffman;
 pub mod integers;
 pub mod packed;
 pub mod plain;
-pub mod real;
 pub mod runs;
 pub mod section;
 pub mod selection;
@@ -48,30 +46,21 @@ pub enum Encoding {
     Constant = 2,
     /// Integers in blocks of 1024: frame of reference or deltas, bit-packed, with outliers stored separately.
     Packed = 3,
-    /// Floats that are whole numbers of some 10^-s, as packed integers. Other floats are stored separately.
-    Decimal = 4,
-    /// Distinct values and packed codes.
-    Dictionary = 5,
     /// Packed lengths and all bytes.
     Bytes = 6,
     /// One bit per row.
     Bitmap = 7,
     /// Packed lengths and a page of the elements.
     List = 8,
-    /// Integers as Huffman-coded symbols and packed low bits. Only in version 2.
-    Coded = 9,
-    /// Integers as packed lengths and values of runs. Since version 2, like all below.
+    /// Integers as packed lengths and values of runs.
     Runs = 10,
     /// Floats that are whole numbers of some 10^-s, as integers of any encoding. Other floats are stored separately.
     Scaled = 11,
     /// Floats whose bits, in the order of their values, are integers of any encoding.
     Ordered = 12,
-    /// Floats as a coded dictionary of their high bits and packed low bits. Only in version 2.
-    Real = 13,
     /// Distinct values, compressed, and codes of any encoding of integers.
     Terms = 14,
-    /// Integers as Huffman-coded bins and packed bits within them, in independent blocks (of 1024 rows in version 3, of
-    /// 256 since version 4). Since version 3, like all below.
+    /// Integers as Huffman-coded bins and packed bits within them, in independent blocks of 256 rows.
     Binned = 15,
     /// Floats as Huffman-coded high bits and packed low bits, in independent blocks.
     Split = 16,
@@ -85,16 +74,12 @@ impl Encoding {
             1 => Self::Plain,
             2 => Self::Constant,
             3 => Self::Packed,
-            4 => Self::Decimal,
-            5 => Self::Dictionary,
             6 => Self::Bytes,
             7 => Self::Bitmap,
             8 => Self::List,
-            9 => Self::Coded,
             10 => Self::Runs,
             11 => Self::Scaled,
             12 => Self::Ordered,
-            13 => Self::Real,
             14 => Self::Terms,
             15 => Self::Binned,
             16 => Self::Split,

@@ -5,8 +5,7 @@
 //! ```text
 //! offset  size      field, once per block of 1024 rows
 //!      0     1      width in bits, 0..=64; bit 7: deltas
-//!      1     1      1: fewer than 1024 rows, and their bits are tight; 0: filled up to 1024 rows with zeros, as in
-//!                   versions 1 and 2
+//!      1     1      1: fewer than 1024 rows, and their bits are tight; 0: 1024 rows
 //!      2     2      number of exceptions e, 0..=1024
 //!      4     8      base, added to every offset or delta
 //!     12     8      deltas only: the block's first value
@@ -252,8 +251,8 @@ impl Head {
     fn read(input: &mut Input<'_>, rows: usize) -> Result<Self, Flaw> {
         let [head, tight] = input.array()?;
         let (width, delta) = (u32::from(head & !DELTA_BIT), head & DELTA_BIT != 0);
-        let is_tight = tight == TIGHT && rows < BLOCK;
-        if width > 64 || (tight != 0 && !is_tight) {
+        let is_tight = rows < BLOCK;
+        if width > 64 || tight != u8::from(is_tight) * TIGHT {
             return Err(Flaw("a block of packed integers has an impossible header"));
         }
         let exceptions = usize::from(input.u16()?);

@@ -79,12 +79,6 @@ pub fn read<'a>(input: &mut Input<'a>, bytes_max: usize) -> Result<Cow<'a, [u8]>
     expand(stored, raw).map(Cow::Owned)
 }
 
-/// Reads a section of exactly `rows` symbols, one a byte.
-pub fn read_symbols<'a>(input: &mut Input<'a>, rows: usize) -> Result<Cow<'a, [u8]>, Flaw> {
-    let symbols = read(input, rows)?;
-    if symbols.len() == rows { Ok(symbols) } else { Err(Flaw("a page has not one symbol for each row")) }
-}
-
 /// Decompresses a frame to `raw` bytes, a size that the caller has checked.
 pub fn expand(frame: &[u8], raw: usize) -> Result<Vec<u8>, Flaw> {
     let mut bytes = Vec::with_capacity(raw);
@@ -123,6 +117,5 @@ mod tests {
         let mut out = Vec::new();
         SectionWriter::new().unwrap().write(&[7; 1000], &mut out);
         assert!(read(&mut Input::new(&out), 999).is_err());
-        assert!(read_symbols(&mut Input::new(&out), 1001).is_err());
     }
 }

@@ -6,12 +6,12 @@ use arrow::array::{ArrayRef, Float64Array, Int64Array, RecordBatch, StringArray,
 use meridian_proto::ids::ColumnId;
 use meridian_proto::types::SqlType;
 
+use super::super::SegmentRows;
 use super::super::arbitrary::{footer_arbitrary, pieces_arbitrary, segment_arbitrary, types};
 use super::super::footer::{ArchivedFooterPlace, Footer};
 use super::super::format::{HEADER_BYTES, TRAILER_BYTES};
 use super::super::page::PAGE_CHECKSUM_BYTES;
 use super::super::pieces::{PieceColumn, Pieces};
-use super::super::{SEGMENT_VERSION, SegmentRows};
 use super::{file_path, limits, schema, spec, write_to};
 use crate::disk::SimulatedDisk;
 use crate::scan::SortKey;
@@ -60,7 +60,7 @@ fn bundle(file: &[u8], place: &ArchivedFooterPlace, kind: u8, count: usize, rows
 fn what_fuzzing_of_pieces_begins_with_decodes() {
     let file = file();
     let (start, end) = footer_of(&file);
-    let footer = Footer::decode(SEGMENT_VERSION, &file[start..end], start as u64).unwrap();
+    let footer = Footer::decode(&file[start..end], start as u64).unwrap();
     let pieces = footer.pieces(0).expect("rows of every 20 seconds have pieces");
     let (rows, count) = (footer.get().row_groups[0].rows.to_native() as usize, pieces.count.to_native() as usize);
     let directory = bundle(&file, &pieces.directory, u8::MAX, count, rows);
@@ -79,17 +79,15 @@ fn what_fuzzing_of_pieces_begins_with_decodes() {
 }
 
 #[test]
-fn what_fuzzing_of_files_begins_with_is_a_file_of_each_version() {
+fn what_fuzzing_of_files_begins_with_is_a_file() {
     let file = file();
     let (start, end) = footer_of(&file);
-    // Before version 3, a footer ended before its pieces, a vector of 8 bytes.
-    for (version, footer) in [(2, &file[start..end - 8]), (3, &file[start..end])] {
-        Footer::decode(version, footer, start as u64).expect("a footer of its version decodes");
-        footer_arbitrary(footer);
-        keep_in_corpus("footer", &format!("v{version}"), footer);
-        let length = (footer.len() as u16).to_le_bytes();
-        let whole = [&[version as u8 - 1], &length[..], footer, &file[HEADER_BYTES..start]].concat();
-        segment_arbitrary(&whole);
-        keep_in_corpus("segment", &format!("v{version}"), &whole);
-    }
+    let footer = &file[start..end];
+    Footer::decode(footer, start as u64).expect("the footer decodes");
+    footer_arbitrary(footer);
+    keep_in_corpus("footer", "v5", footer);
+    let length = (footer.len() as u16).to_le_bytes();
+    let whole = [&length[..], footer, &file[HEADER_BYTES..start]].concat();
+    segment_arbitrary(&whole);
+    keep_in_corpus("segment", "v5", &whole);
 }

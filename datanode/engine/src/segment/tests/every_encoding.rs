@@ -12,9 +12,7 @@ use super::super::encoding::huffman::Codes;
 use super::super::encoding::integers::{self, Plan};
 use super::super::encoding::plain::Fixed;
 use super::super::encoding::selection::Selection;
-use super::super::encoding::{
-    Coders, Encoding, Input, binned, bytes, constant, dictionary, packed, plain, runs, split,
-};
+use super::super::encoding::{Coders, Input, binned, bytes, constant, dictionary, packed, plain, runs, split};
 use super::some_ranges;
 
 /// Lengths below, at and above the sizes of blocks, symbols and tables.
@@ -139,9 +137,7 @@ fn check_floats<T: Float>(values: &[T]) {
     if let Some(plan) = decimal::estimate(values) {
         bytes.clear();
         decimal::encode(values, &plan, &mut Codes::default(), &mut bytes);
-        let decode = |input: &mut Input<'_>, selection: &Selection<'_>| {
-            decimal::decode(Encoding::Scaled, input, selection).unwrap()
-        };
+        let decode = |input: &mut Input<'_>, selection: &Selection<'_>| decimal::decode(input, selection).unwrap();
         check_decoded(&bytes, values, decode, same, "scaled");
     }
     if let Some(plan) = split::estimate(values) {
@@ -217,7 +213,7 @@ fn check_bytes(values: &[Option<Vec<u8>>]) {
         encoded.clear();
         dictionary::encode(&plan, &mut Coders::new().unwrap(), &mut encoded);
         check_spelled(values, &encoded, |input, selection| {
-            let codes = dictionary::decode_codes(Encoding::Terms, input, selection).unwrap();
+            let codes = dictionary::decode_codes(input, selection).unwrap();
             let nulls = values.iter().map(Option::is_some).collect();
             dictionary::spell(codes, Some(&NullBuffer::new(selection.pick_bits(nulls)))).unwrap()
         });

@@ -151,21 +151,9 @@ fn assert_as_released(version: u32, now: &str) {
 }
 
 #[test]
-fn a_file_of_version_1_is_read_as_it_was_written() {
-    let contents = read_all(&OneFile::new(stored("segment-v1.seg.zst")), &table().columns).unwrap();
-    assert_as_released(1, &text_of(&contents));
-}
-
-#[test]
-fn a_file_of_version_2_is_read_as_it_was_written() {
-    let contents = read_all(&OneFile::new(stored("segment-v2.seg.zst")), &table().columns).unwrap();
-    assert_as_released(2, &text_of(&contents));
-}
-
-#[test]
 fn some_rows_of_a_file_of_each_version_are_what_the_whole_has_there() {
     let columns = table().columns;
-    for version in 1..=SEGMENT_VERSION {
+    for version in 5..=SEGMENT_VERSION {
         let disk = OneFile::new(stored(&format!("segment-v{version}.seg.zst")));
         let reader = open(&disk);
         for (row_group, (whole, commits)) in read_all(&disk, &columns).unwrap().iter().enumerate() {
@@ -186,16 +174,6 @@ fn all_of(bytes: Vec<u8>) -> String {
     let table = table();
     let disk = OneFile::new(bytes);
     text_of(&read_all(&disk, &table.columns).unwrap()) + &text_of_pieces(&disk, &table)
-}
-
-#[test]
-fn a_file_of_version_3_is_read_as_it_was_written() {
-    assert_as_released(3, &all_of(stored("segment-v3.seg.zst")));
-}
-
-#[test]
-fn a_file_of_version_4_is_read_as_it_was_written() {
-    assert_as_released(4, &all_of(stored("segment-v4.seg.zst")));
 }
 
 #[test]

@@ -110,11 +110,7 @@ pub(super) fn unsqueezed(page: &[u8]) -> Vec<u8> {
 #[test]
 fn every_encoding_that_is_written_is_among_the_pages() {
     let met: BTreeSet<u8> = inputs().iter().map(|(encoding, _)| encoding.code()).collect();
-    // Fixtures cover the encodings of older versions; the corpus has those of version 2, too.
-    let is_old = |encoding: &Encoding| {
-        matches!(encoding, Encoding::Decimal | Encoding::Dictionary | Encoding::Coded | Encoding::Real)
-    };
-    let written = (0..=u8::MAX).filter_map(Encoding::from_code).filter(|encoding| !is_old(encoding));
+    let written = (0..=u8::MAX).filter_map(Encoding::from_code);
     assert_eq!(met, written.map(Encoding::code).collect());
 }
 
