@@ -7,6 +7,7 @@
 //!
 //! Modules in order; each uses only those above it.
 
+pub mod failover;
 pub mod placement;
 
 pub mod catalog;

@@ -22,6 +22,7 @@ pub mod modifier;
 pub mod numeric;
 pub mod object;
 pub mod refusal;
+pub mod replicas;
 pub mod role;
 pub mod row_hash;
 pub mod rows;

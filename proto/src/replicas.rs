@@ -1,0 +1,66 @@
+//! The replicas of a chunk in one epoch, and what primaries and the meta group tell each other about them.
+
+use crate::ids::{Epoch, Lsn, NodeId};
+
+/// The replicas of a chunk. Only the meta group changes them, and every change raises the epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ReplicaSet {
+    pub epoch: Epoch,
+    pub primary: NodeId,
+    /// Replicas that must hold a record before it is acknowledged, the primary included.
+    pub in_sync: Vec<NodeId>,
+    /// Replicas that get the log and are not waited for.
+    pub followers: Vec<NodeId>,
+    /// In-sync replicas that restarted with an unreadable end of their log, and were not aligned since (R27).
+    pub suspects: Vec<NodeId>,
+    /// The in-sync set that placement intends.
+    pub wanted: Vec<NodeId>,
+    /// Least size of the in-sync set with which writes are accepted (R26).
+    pub in_sync_min: usize,
+}
+
+/// A primary's request for the next epoch (R7). The meta group grants it only while `epoch` is the current one.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Proposal {
+    pub epoch: Epoch,
+    pub in_sync: Vec<NodeId>,
+    /// Whether all proposed replicas are aligned with the primary, so that none is a suspect any more.
+    pub is_aligned: bool,
+}
+
+/// A record's place in a chunk's log (R8). Two logs that share a position are equal up to it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct LogPosition {
+    pub epoch: Epoch,
+    pub lsn: Lsn,
+}
+
+impl ReplicaSet {
+    /// The set of a chunk with one replica.
+    #[must_use]
+    pub fn alone(node: NodeId, epoch: Epoch) -> Self {
+        Self { epoch, primary: node, in_sync: vec![node], wanted: vec![node], in_sync_min: 1, ..Self::default() }
+    }
+
+    /// Backups and followers.
+    pub fn peers(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.in_sync.iter().chain(&self.followers).copied().filter(|node| *node != self.primary)
+    }
+
+    /// Whether the primary is the only replica.
+    #[must_use]
+    pub fn is_alone(&self) -> bool {
+        self.peers().next().is_none()
+    }
+
+    #[must_use]
+    pub fn lists(&self, node: NodeId) -> bool {
+        self.in_sync.contains(&node) || self.followers.contains(&node)
+    }
+
+    /// Whether the node may take office in this epoch. A suspect may lack acknowledged records (R27).
+    #[must_use]
+    pub fn is_led_by(&self, node: NodeId) -> bool {
+        self.primary == node && self.in_sync.contains(&node) && !self.suspects.contains(&node)
+    }
+}
