@@ -112,6 +112,7 @@ fn a_shard_is_measured_and_gives_back_what_was_written() {
     for step in ["write, durable", "flush", "compress"] {
         assert!(value(&shard, step) > 0.0, "{step}");
     }
+    assert!(value(&shard, "logged") < 50.0, "bytes a row");
     assert!(value(&shard, "compressed") < 10.0, "bytes a row");
     assert!(value(&shard, "scan all columns, compressed: rows") > 0.0);
 }

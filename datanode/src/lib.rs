@@ -18,6 +18,7 @@ mod locks;
 mod node;
 mod office;
 mod orders;
+mod outcomes;
 mod probe;
 mod renewals;
 mod request;

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use meridian_engine::Shard;
+use meridian_engine::{Shard, Write};
 use meridian_proto::{Refusal, TransactionId, wire};
 use tokio::time::Instant;
 
 use crate::bridge::Lane;
 use crate::locks::{Locked, Wanted};
-use crate::request::{LockCall, WriteCall};
+use crate::request::LockCall;
 use crate::service::Inner;
 
 /// Longest wait for locked rows by a write that is a whole transaction.
@@ -37,12 +37,12 @@ impl Inner {
 
     /// Waits for other transactions' locks on the rows that a write deletes. Only a write that is a whole transaction
     /// needs this: any other has locked its rows before.
-    pub(crate) async fn wait_for_rows(&self, call: &WriteCall) -> Result<(), Refusal> {
-        let Some(deleted) = &call.deleted else { return Ok(()) };
+    pub(crate) async fn wait_for_rows(&self, write: &Write) -> Result<(), Refusal> {
+        let Some(deleted) = &write.deleted else { return Ok(()) };
         let exclusive = deleted.hashes.iter().flatten().map(|hash| *hash as u64).collect();
         let wanted = Wanted { exclusive, shared: Vec::new(), all: deleted.hashes.is_none() };
         let deadline = Instant::now() + ROWS_WAIT;
-        match self.locks.wait_free(call.chunk.chunk, call.transaction, &wanted, deadline).await {
+        match self.locks.wait_free(write.chunk, write.transaction, &wanted, deadline).await {
             Locked::Yes => Ok(()),
             Locked::Busy(_) => Err(Refusal::Conflict("rows are locked by another transaction".to_owned())),
         }

@@ -1,14 +1,12 @@
 //! Locks of transactions on keys and rows, for the chunks that this node leads (R21). They are kept in memory only.
 //! After a restart, an undecided transaction therefore locks each chunk that it wrote to as a whole.
 
-mod table;
-
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use meridian_engine::locks::LockTable;
+pub use meridian_engine::locks::Wanted;
 use meridian_proto::{ChunkId, Refusal, TransactionId};
-use table::LockTable;
-pub use table::Wanted;
 use tokio::sync::Notify;
 use tokio::time::Instant;
 
@@ -52,7 +50,7 @@ impl Locks {
                 "a data node was started again and knows no more what was locked".to_owned(),
             ));
         }
-        let take = |table: &mut LockTable| table.acquire(chunk, transaction, wanted);
+        let take = |table: &mut LockTable| table.acquire(chunk, transaction, wanted, Instant::now().into_std());
         Ok(self.wait_until(transaction, deadline, take).await.map_or_else(Locked::Busy, |()| Locked::Yes))
     }
 
@@ -100,7 +98,7 @@ impl Locks {
 
     /// Transactions with locks, and the time of the first.
     pub fn holders(&self) -> Vec<(TransactionId, Instant)> {
-        self.lock().holders()
+        self.lock().holders().into_iter().map(|(holder, since)| (holder, since.into())).collect()
     }
 
     /// Locks the whole chunk for each stage that was undecided when the process started.

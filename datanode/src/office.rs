@@ -11,6 +11,7 @@ use futures::future::{BoxFuture, Shared};
 use meridian_client::cluster::{CatalogView, Cluster, MetaClient};
 use meridian_engine::{ChunkSpec, Shard, SortKey};
 use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, Ts};
 use tokio::time::Instant;
 
@@ -192,12 +193,16 @@ async fn open(oracle: Arc<Oracle>, seat: Seat) -> Result<(), Refusal> {
     let spec = ChunkSpec {
         chunk: seat.chunk.id,
         table: seat.table.id,
-        epoch: seat.chunk.epoch,
+        replicas: ReplicaSet::alone(seat.chunk.primary, seat.chunk.epoch),
         schema: seat.table.schema.clone(),
         sort: sort_key(&seat.table),
         max_read,
     };
-    seat.shard.call(Lane::Write, |shard: Shard| async move { shard.open_chunk(spec).await }).await
+    // The catalog allocates a chunk without its node, so the first request may come in any epoch.
+    let open = |shard: Shard| async move {
+        if shard.has_had(spec.chunk) { shard.open_chunk(spec).await } else { shard.create_chunk(spec).await }
+    };
+    seat.shard.call(Lane::Write, open).await
 }
 
 /// Sort key of a table: by series, as the space key separates them, then by time.

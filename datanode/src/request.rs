@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_client::cluster::{Maintenance, PlanObject};
-use meridian_engine::{DeletedRows, Settled, WriteMode};
+use meridian_engine::{DeletedRows, Settled, Write, WriteMode};
 use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, leaf_of};
 use meridian_proto::convert::ConvertError;
 use meridian_proto::{
@@ -24,16 +24,7 @@ pub struct ChunkRef {
 
 pub struct WriteCall {
     pub version: CatalogVersion,
-    pub chunk: ChunkRef,
-    pub transaction: TransactionId,
-    pub settled: Settled,
-    pub piece: u32,
-    pub command: CommandId,
-    pub snapshot: Ts,
-    pub schema_version: SchemaVersion,
-    pub mode: WriteMode,
-    pub rows: bytes::Bytes,
-    pub deleted: Option<Arc<DeletedRows>>,
+    pub write: Write,
 }
 
 pub struct LockCall {
@@ -116,9 +107,10 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             wire::write_request::Mode::OnePhase(_) => WriteMode::OnePhase,
             wire::write_request::Mode::Stage(stage) => WriteMode::Stage { holder: ChunkId(stage.holder) },
         };
-        Ok(Self {
-            version: CatalogVersion(wire.catalog_version),
-            chunk: chunk_ref(wire.chunk)?,
+        let ChunkRef { chunk, epoch } = chunk_ref(wire.chunk)?;
+        let write = Write {
+            chunk,
+            epoch,
             transaction: transaction(wire.transaction)?,
             settled: Settled { below: Sequence(wire.low_water), open: wire.open.into_iter().map(Sequence).collect() },
             piece: wire.piece,
@@ -128,7 +120,8 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             mode,
             rows: wire.rows,
             deleted: wire.deleted.map(deleted_rows).transpose()?,
-        })
+        };
+        Ok(Self { version: CatalogVersion(wire.catalog_version), write })
     }
 }
 

@@ -14,9 +14,7 @@ use futures::future::{join_all, try_join_all};
 use futures::stream::{self, Stream};
 use futures::{StreamExt, TryStreamExt};
 use meridian_client::cluster::{CatalogView, Cluster, LocalDataNode, PlanObject, ScanPart, ScanParts};
-use meridian_engine::{
-    Answer as Outcome, Decide, Decision, Question, Resolve, ScanStatistics, Shard, ShardStatus, Write,
-};
+use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, ScanStatistics, Shard, ShardStatus};
 use meridian_fragment::leaf_of;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::wire::data_node_server::DataNode as DataNodeService;
@@ -239,26 +237,18 @@ impl LocalDataNode for Service {
 
 impl Inner {
     async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
-        let seat = self.seat(call.version, call.chunk).await?;
-        self.office.check_snapshot(call.snapshot).await?;
-        self.wait_for_rows(&call).await?;
-        let _room = self.write_room(&seat, call.rows.len()).await?;
-        let write = Write {
-            chunk: call.chunk.chunk,
-            epoch: call.chunk.epoch,
-            transaction: call.transaction,
-            settled: call.settled,
-            piece: call.piece,
-            command: call.command,
-            snapshot: call.snapshot,
-            schema_version: call.schema_version,
-            mode: call.mode,
-            rows: call.rows,
-            deleted: call.deleted,
-        };
+        let write = call.write;
+        let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
+        let seat = self.seat(call.version, chunk).await?;
+        self.office.check_snapshot(write.snapshot).await?;
+        self.wait_for_rows(&write).await?;
+        if write.deleted.is_some() {
+            self.log_outcomes(&seat.shard, &write).await?;
+        }
+        let _room = self.write_room(&seat, write.rows.len()).await?;
         // R17: the pass moves to the shard with the rows. It is returned only when they are durable, even if the
         // caller is gone.
-        let pass = self.office.gates.enter(call.chunk).await?;
+        let pass = self.office.gates.enter(chunk).await?;
         let append = move |shard: Shard| async move {
             let _pass = pass;
             shard.write(write).await

@@ -9,10 +9,12 @@ use arrow::array::{AsArray, RecordBatch};
 use arrow::datatypes::Float64Type;
 use bytes::Bytes;
 use futures::StreamExt;
+use meridian_engine::record::AddedRows;
 use meridian_engine::{
     Bound, ChunkSpec, CompressOutcome, CompressionOrder, OrderBy, Scan, Settled, Shard, ShardOptions, SortKey, Value,
     Write, WriteMode,
 };
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{
@@ -54,8 +56,15 @@ impl TestChunk {
         let column = |position: usize| ColumnId(position as u16 + 1);
         let sort = SortKey { segment_by: vec![column(HOSTNAME)], time: Some(column(TIME)) };
         let (table, schema) = (TableId(16_384), chunk.schema.clone());
-        let spec = ChunkSpec { chunk: chunk.id, table, epoch: chunk.epoch, schema, sort, max_read: Ts(1) };
-        shard.open_chunk(spec).await?;
+        let spec = ChunkSpec {
+            chunk: chunk.id,
+            table,
+            replicas: ReplicaSet::alone(NodeId(1), chunk.epoch),
+            schema,
+            sort,
+            max_read: Ts(1),
+        };
+        shard.create_chunk(spec).await?;
         Ok(chunk)
     }
 }
@@ -109,7 +118,7 @@ async fn measure(directory: &Path, workload: Workload, limits: &Limits) -> Resul
     let (shard, _) = Shard::open(options).await?;
     let chunk = TestChunk::open(&shard).await?;
     let rows = workload.rows() as f64;
-    let mut figures = Vec::new();
+    let mut figures = log_figures(workload)?;
 
     let (mut write_seconds, mut flush_seconds) = (0.0, 0.0);
     for (producer, pieces) in (0..).zip(pieces(workload)?) {
@@ -143,6 +152,20 @@ fn pieces(workload: Workload) -> Result<Vec<Vec<Bytes>>, Error> {
     let encoded: Vec<Bytes> =
         batches(workload, WRITE_ROWS).map(|batch| encode_rows(&batch)).collect::<Result<_, _>>()?;
     Ok(encoded.chunks(encoded.len().div_ceil(FLUSHES)).map(<[Bytes]>::to_vec).collect())
+}
+
+/// Size of the rows in log records, and the rate of their encoder.
+fn log_figures(workload: Workload) -> Result<Vec<Figure>, Error> {
+    let (rows, mut bytes, mut seconds) = (workload.rows() as f64, 0, 0.0);
+    for batch in batches(workload, WRITE_ROWS) {
+        let (wire, started) = (encode_rows(&batch)?, Instant::now());
+        bytes += AddedRows::encode(&batch, &wire, None).bytes.len();
+        seconds += started.elapsed().as_secs_f64();
+    }
+    Ok(vec![
+        Figure::new("logged", bytes as f64 / rows, "bytes/row"),
+        Figure::new("encode for the log", rows / seconds, "rows/s"),
+    ])
 }
 
 /// Writes all pieces. Returns the seconds until they are durable.

@@ -97,7 +97,8 @@ impl Deletion {
     }
 
     /// Whether the statement saw a row of this origin.
-    fn saw(&self, origin: Origin) -> bool {
+    #[must_use]
+    pub fn saw(&self, origin: Origin) -> bool {
         match origin {
             Origin::Committed(commit) => commit <= self.snapshot,
             Origin::Stage(transaction, command, _) if transaction == self.transaction => command < self.command,

@@ -1,14 +1,15 @@
 //! The storage engine of one shard. A write becomes a record of its chunk's log (`replica`) in the shard's WAL (`wal`),
-//! and is acknowledged after the group commit's fdatasync. Its rows enter the chunk's memtable (`memtable`). A flush
+//! and is acknowledged once all in-sync replicas synced it. Its rows enter the chunk's memtable (`memtable`). A flush
 //! turns them into a segment (`segment`) that the chunk's manifest (`manifest`) names. [`shard`] drives all of this on
 //! one glommio executor; nothing here knows tokio, DataFusion or SQL.
 //!
 //! Modules in order; each uses only those above it.
 
+pub mod pace;
+
 pub mod disk;
 pub mod error;
 pub mod layout;
-pub mod pace;
 pub mod scan;
 pub mod statistics;
 
@@ -19,6 +20,7 @@ pub mod visibility;
 
 pub mod deletion;
 
+pub mod locks;
 pub mod settled;
 
 pub mod record;
@@ -45,12 +47,12 @@ pub use deletion::DeletedRows;
 pub use disk::{Disk, DiskError, DiskFile, GlommioDisk, SimulatedDisk};
 pub use error::EngineError;
 pub use leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, SeriesTest, Want};
-pub use replica::{Answer, Decide, Decision, Question, Resolve, WriteMode};
+pub use replica::{Answer, Decide, Decision, Question, Resolve, Verdict, Write, WriteMode};
 pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series, SortColumn, SortKey, Top, Value};
 pub use settled::Settled;
 pub use shard::{
-    ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome, CompressionOrder, DecompressOutcome, OpenStage, OrderBy,
-    RecoveryReport, ScanMemory, ScanStream, Shard, ShardOptions, ShardStatus, SortedScan, SortedStream, Unread,
-    Verdict, Write, Written,
+    AppendedWrite, ChunkCopy, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome, CompressionOrder, CopySource,
+    DecompressOutcome, OpenStage, OrderBy, RecoveryReport, ScanMemory, ScanStream, Shard, ShardOptions, ShardStatus,
+    SortedScan, SortedStream, Unread, Written,
 };
 pub use statistics::{Answered, Fact, Facts};

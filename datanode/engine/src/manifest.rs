@@ -1,37 +1,21 @@
-//! Contents of a chunk at one position of its log: segments, staged runs, decisions, dedupe window, schemas. The file
+//! Contents of a chunk at one position of its log: segments, staged runs, decisions, dedupe window, schema. The file
 //! is replaced as a whole. Recovery starts from it and folds the later records of the WAL.
-//!
-//! ```text
-//! offset  size  field (little endian)
-//!      0     8  "MERIDMAN"
-//!      8     4  format version
-//!     12     4  CRC-32C of the bytes 0..12 and 16..64
-//!     16    16  cluster
-//!     32     8  node
-//!     40     8  chunk
-//!     48     8  length of the payload in bytes
-//!     56     4  CRC-32C of the payload
-//!     60     4  zero
-//!     64     -  payload: ManifestV3 (rkyv), in version 2 ManifestV2; then zeros up to the end of the block
-//! ```
+//! docs/format/shard.md describes the bytes.
 
+mod state;
 mod v2;
 
 use std::path::Path;
-use std::sync::Arc;
 
-use meridian_proto::{ChunkId, ClusterId, ColumnId, CommandId, NodeId, SegmentId, Ts};
-use meridian_proto::{Epoch, Lsn, ProducerId, Sequence, TransactionId};
+use meridian_proto::{ChunkId, ClusterId, NodeId, ProducerId, SegmentId, Sequence, TransactionId};
 use rkyv::{Archive, Deserialize, Serialize};
 
-use crate::deletion::{DeletedRows, Deletion};
 use crate::disk::{self, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout::MANIFEST_NAME;
-use crate::order::{OrderColumn, RowOrder};
-use crate::replica::{Phase, Piece, ReplicaState, Transaction};
-use crate::settled::Settled;
-use crate::stored::{self, SchemaV1, SortKeyV1};
+use crate::stored::{self, OrderV2, SchemaV1, SortKeyV1};
+
+pub use self::state::StateV3;
 
 pub const MANIFEST_FORMAT_VERSION: u32 = 3;
 /// The oldest version that a release wrote.
@@ -42,38 +26,39 @@ const HEADER_BYTES: usize = 64;
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct ManifestV3 {
     pub table: u32,
-    /// Schema versions that rows in the WAL may have, oldest first; the last one is current.
-    pub schemas: Vec<SchemaV1>,
+    pub schema: SchemaV1,
     pub sort: SortKeyV1,
+    /// Greatest epoch that the replica has known.
     pub epoch: u64,
-    /// Last log position that this manifest covers.
-    pub flushed_upto: u64,
+    /// File and offset in the shard's WAL at which the chunk arrived as a copy. Earlier records are of a former replica.
+    pub arrived_at: (u64, u64),
     /// Least segment number that was never used.
     pub segment_next: u64,
     /// Segments in order of arrival.
     pub segments: Vec<SegmentV2>,
-    pub settled: Vec<SettledV3>,
-    pub transactions: Vec<TransactionV1>,
+    pub bitmaps: Vec<SegmentBitmapsV3>,
     /// Settings of the chunk's compression; `is_compressed` tells which segments are compressed.
     pub compression: Option<CompressionV2>,
-    /// Greatest commit timestamp that was dropped from rows: no snapshot below it can be read (R24).
-    pub history_upto: u64,
-    /// Deletions in order of arrival.
-    pub deletions: Vec<DeletionV3>,
+    pub state: StateV3,
 }
 
-/// A statement's deletion whose rows are still in segments.
+/// The rows of a segment that deletions hit. A restart then need not decode and hash the segment again.
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct DeletionV3 {
-    pub producer: u64,
-    pub sequence: u64,
-    pub command: u32,
-    pub snapshot: u64,
-    /// Absent while the transaction is undecided.
-    pub commit: Option<u64>,
-    pub time: Option<(i64, i64)>,
-    /// Absent: all rows of the time range.
-    pub hashes: Option<Vec<u128>>,
+pub struct SegmentBitmapsV3 {
+    pub segment: u64,
+    /// LSN of the last deletion that was matched with the segment.
+    pub upto: u64,
+    pub bitmaps: Vec<BitmapV3>,
+}
+
+/// The rows of one row group that one deletion hits.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct BitmapV3 {
+    /// LSN of the deletion.
+    pub deletion: u64,
+    pub row_group: u32,
+    /// First row and length of each run of set bits.
+    pub runs: Vec<(u32, u32)>,
 }
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -97,58 +82,12 @@ pub struct CompressionV2 {
     pub bytes_before: u64,
 }
 
-/// A [`RowOrder`] as it is stored.
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct OrderV2 {
-    pub segment_by: Vec<u16>,
-    pub order_by: Vec<OrderColumnV2>,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct OrderColumnV2 {
-    pub column: u16,
-    pub descending: bool,
-    pub nulls_first: bool,
-}
-
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
 pub struct RunV1 {
     pub producer: u64,
     pub sequence: u64,
     pub command: u32,
     pub commit: Option<u64>,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct SettledV3 {
-    pub producer: u64,
-    pub below: u64,
-    /// Open sequences below `below`.
-    pub open: Vec<u64>,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct TransactionV1 {
-    pub producer: u64,
-    pub sequence: u64,
-    pub phase: PhaseV1,
-    pub pieces: Vec<PieceV1>,
-    pub participants: Vec<u64>,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub enum PhaseV1 {
-    Staged { holder: u64 },
-    Committed { commit: u64 },
-    Aborted,
-}
-
-#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
-pub struct PieceV1 {
-    pub piece: u32,
-    pub command: u32,
-    pub row_count: u64,
-    pub is_one_phase: bool,
 }
 
 /// Owner of a manifest, checked when the file is read.
@@ -240,123 +179,10 @@ fn decode(bytes: &[u8], owner: ManifestOwner, path: &Path) -> Result<ManifestV3,
         return Err(damage(HEADER_BYTES, "payload checksum mismatch"));
     }
     let manifest = match half(8) {
-        MANIFEST_FORMAT_OLDEST => stored::from_bytes(payload).map(v2::ManifestV2::upgrade),
+        MANIFEST_FORMAT_OLDEST => stored::from_bytes(payload).map(|old: v2::ManifestV2| old.upgrade(owner.chunk)),
         _ => stored::from_bytes(payload),
     };
     manifest.map_err(|reason| damage(HEADER_BYTES, &reason))
-}
-
-impl ManifestV3 {
-    /// State of the replica's core at position `flushed_upto`.
-    #[must_use]
-    pub fn replica_state(&self) -> ReplicaState {
-        let settled = |stored: &SettledV3| {
-            let open = stored.open.iter().copied().map(Sequence).collect();
-            (ProducerId(stored.producer), Settled { below: Sequence(stored.below), open })
-        };
-        ReplicaState {
-            epoch: Epoch(self.epoch),
-            synced: Lsn(self.flushed_upto),
-            settled: self.settled.iter().map(settled).collect(),
-            transactions: self.transactions.iter().map(TransactionV1::restore).collect(),
-        }
-    }
-}
-
-/// The core's state in the form of a manifest: the settled sequences, and all other transactions.
-#[must_use]
-pub fn store_state(state: &ReplicaState) -> (Vec<SettledV3>, Vec<TransactionV1>) {
-    let settled = state.settled.iter().map(|(producer, settled)| SettledV3 {
-        producer: producer.0,
-        below: settled.below.0,
-        open: settled.open.iter().map(|sequence| sequence.0).collect(),
-    });
-    (settled.collect(), state.transactions.iter().map(|(id, of)| TransactionV1::of(*id, of)).collect())
-}
-
-impl TransactionV1 {
-    fn of(id: TransactionId, transaction: &Transaction) -> Self {
-        let pieces = transaction.pieces.iter().map(|(number, piece)| PieceV1 {
-            piece: *number,
-            command: piece.command.0,
-            row_count: piece.row_count,
-            is_one_phase: piece.is_one_phase,
-        });
-        Self {
-            producer: id.producer.0,
-            sequence: id.sequence.0,
-            phase: match transaction.phase {
-                Phase::Staged { holder } => PhaseV1::Staged { holder: holder.0 },
-                Phase::Committed(commit) => PhaseV1::Committed { commit: commit.0 },
-                Phase::Aborted => PhaseV1::Aborted,
-            },
-            pieces: pieces.collect(),
-            participants: transaction.participants.iter().map(|chunk| chunk.0).collect(),
-        }
-    }
-
-    fn restore(&self) -> (TransactionId, Transaction) {
-        let id = TransactionId { producer: ProducerId(self.producer), sequence: Sequence(self.sequence) };
-        let phase = match self.phase {
-            PhaseV1::Staged { holder } => Phase::Staged { holder: ChunkId(holder) },
-            PhaseV1::Committed { commit } => Phase::Committed(Ts(commit)),
-            PhaseV1::Aborted => Phase::Aborted,
-        };
-        let piece = |stored: &PieceV1| {
-            let (row_count, command) = (stored.row_count, CommandId(stored.command));
-            (stored.piece, Piece { row_count, command, is_one_phase: stored.is_one_phase })
-        };
-        let participants = self.participants.iter().map(|chunk| ChunkId(*chunk)).collect();
-        (id, Transaction { phase, pieces: self.pieces.iter().map(piece).collect(), participants })
-    }
-}
-
-impl From<&RowOrder> for OrderV2 {
-    fn from(order: &RowOrder) -> Self {
-        let column = |by: &OrderColumn| OrderColumnV2 {
-            column: by.column.0,
-            descending: by.descending,
-            nulls_first: by.nulls_first,
-        };
-        let segment_by = order.segment_by.iter().map(|id| id.0).collect();
-        Self { segment_by, order_by: order.order_by.iter().map(column).collect() }
-    }
-}
-
-impl OrderV2 {
-    #[must_use]
-    pub fn order(&self) -> RowOrder {
-        let column = |by: &OrderColumnV2| OrderColumn {
-            column: ColumnId(by.column),
-            descending: by.descending,
-            nulls_first: by.nulls_first,
-        };
-        let segment_by = self.segment_by.iter().map(|id| ColumnId(*id)).collect();
-        RowOrder { segment_by, order_by: self.order_by.iter().map(column).collect() }
-    }
-}
-
-impl From<&Deletion> for DeletionV3 {
-    fn from(deletion: &Deletion) -> Self {
-        Self {
-            producer: deletion.transaction.producer.0,
-            sequence: deletion.transaction.sequence.0,
-            command: deletion.command.0,
-            snapshot: deletion.snapshot.0,
-            commit: deletion.commit().map(|commit| commit.0),
-            time: deletion.rows.time,
-            hashes: deletion.rows.hashes.clone(),
-        }
-    }
-}
-
-impl DeletionV3 {
-    #[must_use]
-    pub fn restore(&self) -> Deletion {
-        let transaction = TransactionId { producer: ProducerId(self.producer), sequence: Sequence(self.sequence) };
-        let rows = Arc::new(DeletedRows { time: self.time, hashes: self.hashes.clone() });
-        Deletion::new(transaction, CommandId(self.command), Ts(self.snapshot), rows, self.commit.map(Ts))
-    }
 }
 
 impl SegmentV2 {
@@ -375,36 +201,50 @@ impl RunV1 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
     use std::path::PathBuf;
 
+    use meridian_proto::ColumnId;
+
+    use super::state::{DecisionV3, DeletionV3, EndedV3, SettledV3, StageV3};
     use super::*;
     use crate::disk::SimulatedDisk;
+    use crate::order::{OrderColumn, RowOrder};
+    use crate::replica::ANY_TIME;
     use crate::testing::run;
 
     fn owner() -> ManifestOwner {
         ManifestOwner { cluster: ClusterId(1 << 100 | 5), node: NodeId(3), chunk: ChunkId(7) }
     }
 
+    /// A manifest in which every field has a value.
     fn manifest() -> ManifestV3 {
-        let piece = Piece { row_count: 5, command: CommandId(1), is_one_phase: false };
-        let transaction = |phase| Transaction {
-            phase,
-            pieces: BTreeMap::from([(0, piece), (4, piece)]),
-            participants: vec![ChunkId(7), ChunkId(8)],
+        let mut manifest = ManifestV3 { arrived_at: (2, 8192), ..released() };
+        let bitmaps = vec![BitmapV3 { deletion: 90, row_group: 0, runs: vec![(2, 3)] }];
+        manifest.bitmaps = vec![SegmentBitmapsV3 { segment: 3, upto: 90, bitmaps }];
+        let (transaction, commit, time, hashes) = ((9, 3), Some(77), Some((-1, 1)), Some(vec![1, u128::MAX]));
+        let state = &mut manifest.state;
+        state.deletions = vec![DeletionV3 { lsn: 90, transaction, command: 1, snapshot: 70, commit, time, hashes }];
+        (state.epoch, state.settled[0].open, state.invalidations) = (3, vec![1], vec![((-1, 1), 77)]);
+        state.wish = Some((95, Some(manifest.segments[0].order.clone())));
+        assert_eq!(StateV3::from(&state.restore()), *state);
+        manifest
+    }
+
+    /// The contents of the fixture of version 2.
+    fn released() -> ManifestV3 {
+        let ends = [((9, 2), None), ((9, 3), Some(77))];
+        let ended = |(transaction, commit)| EndedV3 { transaction, commit, pieces: vec![(0, 5), (4, 5)] };
+        let decision = |(transaction, commit)| DecisionV3 { transaction, commit, participants: vec![8] };
+        let pieces = vec![(0, 1, 5), (4, 1, 5)];
+        let state = StateV3 {
+            lsn: 100,
+            horizon: 6,
+            stages: vec![StageV3 { transaction: (9, 4), holder: 8, pieces, time: Some(ANY_TIME) }],
+            settled: vec![SettledV3 { producer: 9, below: 2, open: Vec::new() }],
+            ended: ends.map(ended).into(),
+            decisions: ends.map(decision).into(),
+            ..StateV3::default()
         };
-        let id = |sequence| TransactionId { producer: ProducerId(9), sequence: Sequence(sequence) };
-        let state = ReplicaState {
-            epoch: Epoch(4),
-            synced: Lsn(100),
-            settled: BTreeMap::from([(ProducerId(9), Settled { below: Sequence(4), open: vec![Sequence(2)] })]),
-            transactions: BTreeMap::from([
-                (id(2), transaction(Phase::Aborted)),
-                (id(3), transaction(Phase::Committed(Ts(77)))),
-                (id(4), transaction(Phase::Staged { holder: ChunkId(8) })),
-            ]),
-        };
-        let (settled, transactions) = store_state(&state);
         let run = RunV1 { producer: 9, sequence: 4, command: 1, commit: None };
         let descending = OrderColumn { column: ColumnId(2), descending: true, nulls_first: false };
         let order = RowOrder { segment_by: vec![ColumnId(1)], order_by: vec![descending] };
@@ -419,22 +259,18 @@ mod tests {
             order: (&order).into(),
             is_compressed: false,
         };
-        let manifest = ManifestV3 {
+        ManifestV3 {
             table: 16_384,
-            schemas: Vec::new(),
+            schema: SchemaV1 { version: 0, columns: Vec::new() },
             sort: SortKeyV1 { segment_by: vec![1], time: None },
             epoch: 4,
-            flushed_upto: 100,
+            arrived_at: (0, 0),
             segment_next: 4,
             segments: vec![staged],
-            settled,
-            transactions,
+            bitmaps: Vec::new(),
             compression: Some(CompressionV2 { order: (&order).into(), bytes_before: 5 }),
-            history_upto: 6,
-            deletions: Vec::new(),
-        };
-        assert_eq!(manifest.replica_state(), state);
-        manifest
+            state,
+        }
     }
 
     #[test]
@@ -457,7 +293,7 @@ mod tests {
                 let (disk, directory) = (SimulatedDisk::new(seed), PathBuf::from("/chunk"));
                 disk.create_directory(&directory).await.unwrap();
                 store(&disk, &directory, owner(), &manifest()).await.unwrap();
-                let newer = ManifestV3 { flushed_upto: 200, ..manifest() };
+                let newer = ManifestV3 { epoch: 200, ..manifest() };
                 disk.fail_sync(1 + seed % 2);
                 assert!(store(&disk, &directory, owner(), &newer).await.is_err());
                 let found = load(&disk.crash(), &directory, owner()).await.unwrap().unwrap();
@@ -483,7 +319,16 @@ mod tests {
     fn a_manifest_of_version_2_is_read() {
         let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/manifest-v2");
         let read = decode(&std::fs::read(&path).unwrap(), owner(), &path).unwrap();
-        let settled = vec![SettledV3 { producer: 9, below: 2, open: Vec::new() }];
-        assert_eq!(read, ManifestV3 { settled, ..manifest() });
+        assert_eq!(read, released());
+    }
+
+    /// `MERIDIAN_WRITE_FIXTURES=1` rewrites the file, which is only right before the version's release.
+    #[test]
+    fn a_manifest_of_version_3_is_read() {
+        let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/manifest-v3");
+        if std::env::var_os("MERIDIAN_WRITE_FIXTURES").is_some() {
+            std::fs::write(&path, encode(owner(), &manifest())).unwrap();
+        }
+        assert_eq!(decode(&std::fs::read(&path).unwrap(), owner(), &path).unwrap(), manifest());
     }
 }

@@ -10,9 +10,11 @@ pub mod executor;
 
 use std::cell::{Cell, RefCell};
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
+
+use futures::future::{Either, select};
 
 /// For the builder of a shard's executor, and as the latency of its queues: never fires.
 pub const PREEMPT_TIMER: Duration = Duration::from_secs(24 * 3600);
@@ -140,6 +142,12 @@ impl Future for Raised<'_> {
         }
         Poll::Pending
     }
+}
+
+/// Waits for the signal, but no longer than `wait`. True when the signal came.
+pub async fn wait_at_most(signal: impl Future<Output = ()>, wait: Duration) -> bool {
+    let timer = executor::sleep(wait);
+    matches!(select(pin!(signal), pin!(timer)).await, Either::Left(_))
 }
 
 #[cfg(test)]

@@ -1,74 +1,98 @@
 //! A shard: an event loop's own part of the node's data, with its own log, memtables and segments. Only the shard's
 //! tasks change its chunks; requests are its methods.
 //!
-//! A write: check for a duplicate or a refusal -> wait for memory -> decode -> append in the core and queue, in one
-//! step -> one batch with all others -> fdatasync -> apply -> answer.
+//! A write becomes a record in `write`. `drive` hands the record to the group commit (`commit`) and to the other
+//! replicas (`outbox`). Once it is acknowledged, `apply` puts its rows into the memtable and the caller gets its answer.
 
-mod arbitrary;
 mod budget;
+mod due;
+mod hits;
+mod lifecycle;
+mod pending;
+mod pick;
+
+mod live_segment;
+mod options;
+
+mod hidden;
+
 mod chunk;
+
+mod apply;
+mod recovery;
+mod space;
+
 mod commit;
+mod memory;
+mod outbox;
+
+mod drive;
+mod residence;
+mod write;
+
+mod copy;
+mod flush;
+mod merge;
+mod rewrite;
+
 mod compact;
 mod compress;
-mod due;
-mod ends;
-mod flush;
-mod hidden;
-mod inner;
-mod merge;
-mod open;
-mod options;
-mod pick;
-mod piece;
 mod purge;
-mod recovery;
-mod rewrite;
-mod sorted;
-mod space;
+
+mod piece;
 mod stream;
-mod unchanged;
-mod undo;
+
+mod sorted;
 mod unread;
 
+mod ends;
+
+mod arbitrary;
+
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::BTreeMap;
 use std::rc::Rc;
-use std::sync::Arc;
 
 use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
-use futures::lock::Mutex;
 use glommio::Latency;
-use meridian_proto::{ChunkId, Epoch, Refusal, SchemaVersion, TransactionId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, CommandId, Epoch, Lsn, Refusal, TransactionId, Ts};
 
 use self::budget::ScanBudget;
 use self::chunk::Chunk;
-use self::commit::Queued;
+use self::commit::CommitQueue;
+use self::compact::Rewrites;
 use self::due::Due;
-use self::open::OpenSegments;
+use self::ends::Stages;
+use self::flush::Flushes;
+use self::lifecycle::{Lifecycle, ShardLife};
+use self::live_segment::OpenSegments;
+use self::memory::WriteMemory;
+use self::outbox::Outbox;
+use self::residence::Removals;
+use crate::deletion::DeletedRows;
 use crate::disk::{Disk, GlommioDisk};
 use crate::error::EngineError;
 use crate::leaf::{LEAF_CACHE_BYTES_MAX, LeafCache, Want};
+use crate::pace::PREEMPT_TIMER;
 use crate::pace::executor::{Queue, Task};
-use crate::pace::{PREEMPT_TIMER, Signal};
-use crate::record::{Body, SpecBody};
-use crate::replica::{Answer, Decide, Decision, Question, Resolve, WriteRequest};
+use crate::replica::{Answer, Decide, Decision, Question, Resolve, Role};
 use crate::scan::Scan;
 use crate::wal::Wal;
 
 pub use self::arbitrary::{log_arbitrary, manifest_arbitrary};
 pub use self::budget::ScanMemory;
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
-pub use self::ends::{OpenStage, Verdict};
-pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, Write, Written};
+pub use self::copy::{ChunkCopy, CopySource};
+pub use self::ends::OpenStage;
+pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, Written};
 pub use self::pick::CompactionLimits;
 pub use self::sorted::{SortedScan, SortedStream};
 pub use self::stream::ScanStream;
 pub use self::unread::Unread;
+pub use self::write::AppendedWrite;
 
-/// Most bytes of rows in one write: what fits into a log record beside its head, and the wire's limit.
-const WRITE_BYTES_MAX: usize = 64 << 20;
 /// Shares of the core for the commit loop, for flushes and for rewrites. Requests run in the queue of their caller,
 /// which has 1000 by default. Rewrites have fewer shares than flushes, because only flushes free memory.
 const COMMIT_SHARES: usize = 1000;
@@ -100,49 +124,18 @@ struct Inner<D: Disk> {
     disk: D,
     wal: Wal<D>,
     chunks: RefCell<BTreeMap<ChunkId, Rc<Chunk<D>>>>,
-    /// Chunks that may have undecided transactions.
-    staged_chunks: RefCell<BTreeSet<ChunkId>>,
-    /// Undecided transactions found at the start in a log that an older release may have written.
-    old_stages: RefCell<BTreeSet<(ChunkId, TransactionId)>>,
-    /// Outcomes that the log contained of chunks that are removed.
-    past_outcomes: BTreeMap<TransactionId, Option<Ts>>,
-    /// Log files with the removal of a chunk whose files are not deleted yet.
-    removed_pins: RefCell<BTreeMap<ChunkId, BTreeSet<u64>>>,
-    queue: RefCell<VecDeque<Queued<D>>>,
-    queue_filled: Signal,
-    /// Memory of queued rows. The next two count rows in memtables: all of them, and those of undecided transactions.
-    queued_bytes: Cell<usize>,
-    memtable_bytes: Cell<usize>,
-    staged_bytes: Cell<usize>,
-    memory_freed: Signal,
-    waiting_writers: inner::WaitingWriters,
-    flush_wanted: Signal,
-    /// Raised when a compaction ends.
-    rewritten: Signal,
-    /// Raised when no log file is ready to follow the active one.
-    ready_wanted: Signal,
+    life: Lifecycle,
     /// Whether the disk was full at the last try.
     is_disk_full: Cell<bool>,
-    /// Whether the flush loop sleeps without a timer until the next write.
-    is_asleep: Cell<bool>,
-    /// Whether no record arrived since the last tick.
-    is_quiet: Cell<bool>,
-    /// Whether the log ends with a mark.
-    is_marked: Cell<bool>,
-    mark_wanted: Cell<bool>,
-    is_closing: Cell<bool>,
-    fatal: RefCell<Option<Rc<EngineError>>>,
-    failed: Signal,
+    commits: CommitQueue<D>,
+    outbox: Outbox,
+    memory: WriteMemory,
+    flushes: Flushes,
+    rewrites: Rewrites,
+    stages: Stages,
+    removals: Removals,
     opened: Rc<OpenSegments<D::File>>,
     scan_budget: Rc<ScanBudget>,
-    /// Chunks with work in the background. Rewrites run one at a time over all chunks (`rewrite_turn`).
-    compaction_wanted: Rc<Due>,
-    /// Number of flushes and removals since log files were last released.
-    unreleased: Cell<usize>,
-    rewrite_turn: Mutex<()>,
-    /// Snapshots below this one are never read again (R24).
-    horizon: Cell<Ts>,
-    rewrites: Queue,
     leaf_cache: Rc<LeafCache<D::File>>,
 }
 
@@ -159,8 +152,8 @@ impl<D: Disk> Shard<D> {
     /// Opens the shard on another disk, as simulations do.
     pub async fn open_on(disk: D, mut options: ShardOptions) -> Result<(Self, RecoveryReport), EngineError> {
         options.wal_bytes_max = options.wal_bytes_max.max(4 * options.wal_file_bytes as u64);
-        let compaction_wanted = Rc::<Due>::default();
-        let recovered = recovery::recover(&disk, &options, &compaction_wanted).await?;
+        let due = Rc::<Due>::default();
+        let recovered = recovery::recover(&disk, &options, &due).await?;
         let commits = Queue::new("commit", COMMIT_SHARES, Latency::Matters(PREEMPT_TIMER));
         let flushes = Queue::new("flush", FLUSH_SHARES, Latency::NotImportant);
         let rewrites = Queue::new("rewrite", REWRITE_SHARES, Latency::NotImportant);
@@ -173,42 +166,24 @@ impl<D: Disk> Shard<D> {
             scan_budget: ScanBudget::new(options.scan_bytes_max, options.memory_wait),
             options,
             disk,
+            is_disk_full: Cell::new(recovered.wal.wants_ready()),
             wal: recovered.wal,
+            stages: Stages::new(recovered.past, recovered.chunks.values()),
             chunks: RefCell::new(recovered.chunks),
-            staged_chunks: RefCell::default(),
-            old_stages: RefCell::default(),
-            past_outcomes: recovered.past.outcomes,
-            removed_pins: RefCell::default(),
-            queue: RefCell::default(),
-            queue_filled: Signal::default(),
-            queued_bytes: Cell::new(0),
-            memtable_bytes: Cell::new(0),
-            staged_bytes: Cell::new(0),
-            memory_freed: Signal::default(),
-            waiting_writers: RefCell::default(),
-            flush_wanted: Signal::default(),
-            rewritten: Signal::default(),
-            ready_wanted: Signal::default(),
-            is_disk_full: Cell::new(false),
-            is_asleep: Cell::new(false),
-            is_quiet: Cell::new(false),
-            is_marked: Cell::new(false),
-            mark_wanted: Cell::new(false),
-            is_closing: Cell::new(false),
-            fatal: RefCell::default(),
-            failed: Signal::default(),
-            compaction_wanted,
-            unreleased: Cell::new(0),
-            rewrite_turn: Mutex::new(()),
-            horizon: Cell::new(Ts(0)),
-            rewrites,
+            life: Lifecycle::default(),
+            commits: CommitQueue::default(),
+            outbox: Outbox::default(),
+            memory: WriteMemory::default(),
+            flushes: Flushes::default(),
+            rewrites: Rewrites::new(rewrites, due),
+            removals: Removals::default(),
             leaf_cache: Rc::new(LeafCache::new(LEAF_CACHE_BYTES_MAX)),
         });
         inner.count_all();
-        inner.note_stages(recovered.past.is_old);
+        inner.removals.gone.replace(recovered.removed);
+        inner.chunks.borrow().values().for_each(|chunk| inner.note_work(chunk));
         let listing = Rc::downgrade(&inner);
         inner.wal.list_chunks_by(Box::new(move || listing.upgrade().map_or_else(Vec::new, |inner| inner.inventory())));
-        inner.is_disk_full.set(inner.wal.wants_ready());
         inner.release_log().await?;
         let loops: [(Queue, LocalBoxFuture<'static, ()>); 4] = [
             (commits, Rc::clone(&inner).commit_loop().boxed_local()),
@@ -221,90 +196,10 @@ impl<D: Disk> Shard<D> {
         Ok((Self(Rc::new(handle)), recovered.report))
     }
 
-    /// Makes the chunk ready for requests of this epoch: creates it durably on first use, takes a newer schema of its
-    /// table, and raises `max_read` (R3).
-    pub async fn open_chunk(&self, spec: ChunkSpec) -> Result<(), Refusal> {
-        self.inner().check_alive()?;
-        let body = SpecBody { table: spec.table, schema: spec.schema, sort: spec.sort };
-        let chunk = self.inner().chunk_or_fresh(spec.chunk, &body);
-        // One caller at a time: the second one finds what the first one has created, durable or not.
-        let _opening = chunk.opening.lock().await;
-        let is_prepared = chunk.state.borrow().is_prepared_for(&body.schema);
-        if !is_prepared {
-            self.purge(spec.chunk).await?;
-        }
-        let receiver = {
-            let mut state = chunk.state.borrow_mut();
-            if state.is_removing {
-                return Err(Refusal::Dropping(spec.chunk));
-            }
-            let epoch = state.replica.take_office(spec.epoch, spec.max_read)?;
-            let is_newer = body.schema.version > state.arriving.version;
-            if !state.is_durable || is_newer {
-                let record = state.replica.local(Body::Spec(Box::new(body.clone())));
-                state.expect_schema(Arc::new(body.schema));
-                Some(self.inner().enqueue(&chunk, record, None))
-            } else {
-                epoch.map(|record| self.inner().enqueue(&chunk, record, None))
-            }
-        };
-        match receiver {
-            Some(receiver) => inner::answered(receiver.await),
-            None => Ok(()),
-        }
-    }
-
-    /// The epoch that the chunk acts in, once [`Self::open_chunk`] was called in this process.
+    /// The role of the chunk's replica; `None` when the chunk is not here.
     #[must_use]
-    pub fn chunk_epoch(&self, chunk: ChunkId) -> Option<Epoch> {
-        self.inner().chunk(chunk).ok().and_then(|chunk| chunk.state.borrow().replica.epoch())
-    }
-
-    /// Version of the table's schema that the chunk takes rows of.
-    #[must_use]
-    pub fn chunk_schema_version(&self, chunk: ChunkId) -> Option<SchemaVersion> {
-        self.inner().chunk(chunk).ok().map(|chunk| chunk.state.borrow().replica.schema_version())
-    }
-
-    /// Appends rows; they are durable when it returns. A repeated write gets the answer of its original (R10).
-    pub async fn write(&self, write: Write) -> Result<Written, Refusal> {
-        let inner = self.inner();
-        inner.check_alive()?;
-        let chunk = inner.chunk(write.chunk)?;
-        let mut request = WriteRequest {
-            epoch: write.epoch,
-            transaction: write.transaction,
-            settled: write.settled,
-            piece: write.piece,
-            command: write.command,
-            snapshot: write.snapshot,
-            schema_version: write.schema_version,
-            mode: write.mode,
-            row_count: 0,
-            deleted: write.deleted,
-        };
-        let known = chunk.state.borrow().replica.known(&request)?;
-        let started = match known {
-            Some(step) => inner.start(&chunk, step),
-            None => {
-                if write.rows.len() > WRITE_BYTES_MAX {
-                    let message =
-                        format!("a row of {} bytes is too long, {WRITE_BYTES_MAX} are allowed", write.rows.len());
-                    return Err(Refusal::Statement { sqlstate: "54000".to_owned(), message });
-                }
-                if inner.is_read_only() {
-                    return Err(inner::read_only());
-                }
-                inner.wait_for_memory(write.transaction, write.rows.len()).await?;
-                inner.check_alive()?;
-                inner.append(&chunk, &mut request, write.rows)?
-            }
-        };
-        let answer = started.finish(&chunk).await?;
-        // R4: read only now, when the stage is visible. A reader from before has raised the value, a later one finds
-        // the stage.
-        let max_read = chunk.state.borrow().replica.max_read();
-        Ok(Written { commit: answer.commit, max_read, row_count: answer.row_count })
+    pub fn role(&self, chunk: ChunkId) -> Option<Role> {
+        self.inner().chunk(chunk).ok().map(|chunk| chunk.state.borrow().replica.role())
     }
 
     /// Commits or aborts a transaction whose holder this chunk is (R11).
@@ -315,6 +210,36 @@ impl<D: Disk> Shard<D> {
     /// Logs the holder's decision at a participant; durable when it returns.
     pub async fn resolve(&self, resolve: Resolve) -> Result<(), Refusal> {
         self.inner().step(resolve.chunk, |state| state.replica.resolve(&resolve)).await
+    }
+
+    /// Discards what the transaction has staged in the chunk from command `from` on.
+    pub async fn undo(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        transaction: TransactionId,
+        from: CommandId,
+    ) -> Result<(), Refusal> {
+        let held = self.inner().chunk(chunk)?;
+        // The record cannot be applied during a flush, and would hold back all records behind it.
+        let _flushing = held.flushing.lock().await;
+        self.inner().step(chunk, |state| state.replica.undo(epoch, transaction, from)).await
+    }
+
+    /// Refuses with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
+    /// delete one (R20).
+    pub fn check_unchanged(
+        &self,
+        chunk: ChunkId,
+        epoch: Epoch,
+        transaction: TransactionId,
+        snapshot: Ts,
+        rows: &DeletedRows,
+    ) -> Result<(), Refusal> {
+        let chunk = self.inner().chunk(chunk)?;
+        let state = chunk.state.borrow();
+        state.replica.check(epoch)?;
+        state.replica.check_unchanged(transaction, snapshot, rows)
     }
 
     /// Outcome of a transaction, asked at its holder (R12, R25).
@@ -332,11 +257,9 @@ impl<D: Disk> Shard<D> {
     ) -> Result<Vec<(TransactionId, ChunkId)>, Refusal> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
-        chunk.state.borrow().check_history(snapshot, self.inner().horizon.get())?;
-        let pending = chunk.state.borrow_mut().replica.begin_read(epoch, snapshot)?;
-        if let Some(lsn) = pending {
-            chunk.wait_synced(lsn).await?;
-        }
+        chunk.state.borrow().check_history(snapshot, self.inner().rewrites.horizon.get())?;
+        // A pending record that is refused fails its writer only. The reader looks again.
+        while self.inner().start(&chunk, |state| state.replica.begin_read(epoch, snapshot))?.finish().await.is_err() {}
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
         Ok(state.replica.foreign_stages())
@@ -373,42 +296,33 @@ impl<D: Disk> Shard<D> {
         {
             let state = chunk.state.borrow();
             state.replica.check(scan.epoch)?;
-            state.check_history(scan.snapshot, inner.horizon.get())?;
+            state.check_history(scan.snapshot, inner.rewrites.horizon.get())?;
         }
         Ok(chunk)
     }
 
-    /// Removes the chunk with its files. A chunk that is not here is no error.
-    pub async fn remove_chunk(&self, id: ChunkId) -> Result<(), Refusal> {
-        self.inner().check_alive()?;
-        let Ok(chunk) = self.inner().chunk(id) else { return Ok(()) };
-        let _opening = chunk.opening.lock().await;
-        chunk.is_leaving.set(true);
-        let _rewriting = chunk.rewriting.lock().await;
-        let _flushing = chunk.flushing.lock().await;
-        let receiver = {
-            let mut state = chunk.state.borrow_mut();
-            state.is_removing = true;
-            let record = state.replica.local(Body::Removed);
-            self.inner().enqueue(&chunk, record, None)
-        };
-        if let Err(refusal) = inner::answered(receiver.await) {
-            chunk.state.borrow_mut().is_removing = false;
-            chunk.is_leaving.set(false);
-            return Err(refusal);
-        }
-        self.inner().forget(&chunk).await.map_err(Refusal::from)
+    /// Ranges of the time column that contain all rows changed by commits above `since`. A reader calls
+    /// [`Self::begin_read`] first, and has the outcomes of the foreign stages logged.
+    pub fn invalidations(&self, chunk: ChunkId, epoch: Epoch, since: Ts) -> Result<Vec<(i64, i64)>, Refusal> {
+        let chunk = self.inner().chunk(chunk)?;
+        let state = chunk.state.borrow();
+        state.replica.check(epoch)?;
+        Ok(state.replica.state().invalidations.since(since).collect())
     }
 
     /// Flushes every chunk and releases log files.
     pub async fn flush(&self) -> Result<(), EngineError> {
         let chunks: Vec<_> = self.inner().chunks.borrow().values().cloned().collect();
         for chunk in chunks {
-            let inner = Rc::clone(self.inner());
-            let flushed = self.in_background(async move { inner.flush_chunk(&chunk).await }).await;
-            flushed.map_err(|error| self.inner().fail_if_unsynced(error))?;
+            self.flush_in_background(chunk).await?;
         }
         Ok(())
+    }
+
+    async fn flush_in_background(&self, chunk: Rc<Chunk<D>>) -> Result<(), EngineError> {
+        let inner = Rc::clone(self.inner());
+        let flushed = self.in_background(async move { inner.flush_chunk(&chunk).await }).await;
+        flushed.map_err(|error| self.inner().fail_if_unsynced(error))
     }
 
     /// Runs all compactions that are due now; returns their number. The shard also runs them by itself.
@@ -421,8 +335,8 @@ impl<D: Disk> Shard<D> {
     /// Declares that snapshots below `horizon` are never read again (R24), so that rewrites may merge row versions up
     /// to it.
     pub fn raise_history_horizon(&self, horizon: Ts) {
-        let raised = self.inner().horizon.get().max(horizon);
-        self.inner().horizon.set(raised);
+        let raised = self.inner().rewrites.horizon.get().max(horizon);
+        self.inner().rewrites.horizon.set(raised);
     }
 
     /// Runs work in the queue of rewrites, which has few shares. The work finishes even when the caller is gone.
@@ -433,7 +347,7 @@ impl<D: Disk> Shard<D> {
         let (done, receiver) = oneshot::channel();
         let job = self.0.job_next.replace(self.0.job_next.get() + 1);
         let handle = Rc::downgrade(&self.0);
-        let task = self.inner().rewrites.spawn(async move {
+        let task = self.inner().rewrites.queue.spawn(async move {
             // The send fails when the caller is gone.
             let _ = done.send(work.await);
             if let Some(handle) = handle.upgrade() {
@@ -449,29 +363,27 @@ impl<D: Disk> Shard<D> {
     /// Answers what is queued, marks the end of the log and stops the shard.
     pub async fn close(self) {
         let inner = Rc::clone(self.inner());
-        inner.is_closing.set(true);
-        inner.queue_filled.raise();
-        inner.flush_wanted.raise();
-        inner.ready_wanted.raise();
-        inner.compaction_wanted.raise();
+        inner.life.enter(ShardLife::Closing);
+        inner.commits.filled.raise();
+        inner.flushes.wanted.raise();
+        inner.commits.ready_wanted.raise();
+        inner.rewrites.due.raise();
         let jobs = std::mem::take(&mut *self.0.jobs.borrow_mut());
         let tasks = std::mem::take(&mut *self.0.tasks.borrow_mut());
+        // Records that wait for other replicas will not be acknowledged here any more, and a job may wait for one.
+        let unknown = Refusal::OutcomeUnknown("the shard is closing".to_owned());
+        for chunk in inner.outbox.leading.take().into_iter().flat_map(|id| inner.chunk(id)) {
+            chunk.state.borrow_mut().pending.refuse_after(Lsn(0), &unknown);
+        }
         for task in jobs.into_values().chain(tasks) {
             task.await;
         }
+        assert!(inner.is_counted_right(), "the shard counts memory that no chunk holds");
     }
 
     /// Resolves when the shard cannot continue, for example after a failed sync. The owner ends the process.
     pub async fn failed(&self) -> Rc<EngineError> {
-        let inner = Rc::clone(self.inner());
-        loop {
-            let failed = inner.failed.next();
-            let fatal = inner.fatal.borrow().clone();
-            if let Some(error) = fatal {
-                return error;
-            }
-            failed.await;
-        }
+        self.inner().life.failed().await
     }
 
     /// All chunks on this shard, including those for which this process has no epoch yet.
@@ -508,6 +420,25 @@ impl<D: Disk> Shard<D> {
 
     fn inner(&self) -> &Rc<Inner<D>> {
         &self.0.inner
+    }
+}
+
+impl<D: Disk> Inner<D> {
+    fn chunk(&self, chunk: ChunkId) -> Result<Rc<Chunk<D>>, Refusal> {
+        let found = self.chunks.borrow().get(&chunk).cloned();
+        found.ok_or(Refusal::NotPrimary { chunk, known: CatalogVersion(0) })
+    }
+
+    /// Chunks whose manifest must be there at the next start.
+    fn inventory(&self) -> Vec<ChunkId> {
+        let chunks = self.chunks.borrow();
+        let stays = |chunk: &&Rc<Chunk<D>>| chunk.state.borrow().files.has_manifest && !chunk.is_leaving();
+        chunks.values().filter(stays).map(|chunk| chunk.id).collect()
+    }
+
+    /// Refuses requests after a failed sync, and while the shard closes.
+    fn check_alive(&self) -> Result<(), Refusal> {
+        self.life.check_running()
     }
 }
 

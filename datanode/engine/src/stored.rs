@@ -7,6 +7,7 @@ use rkyv::rancor;
 use rkyv::util::AlignedVec;
 use rkyv::{Archive, Deserialize, Serialize};
 
+use crate::order::{OrderColumn, RowOrder};
 use crate::scan::SortKey;
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -36,6 +37,45 @@ pub struct SpecV1 {
     pub table: u32,
     pub schema: SchemaV1,
     pub sort: SortKeyV1,
+}
+
+/// A [`RowOrder`] as it is stored.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct OrderV2 {
+    pub segment_by: Vec<u16>,
+    pub order_by: Vec<OrderColumnV2>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct OrderColumnV2 {
+    pub column: u16,
+    pub descending: bool,
+    pub nulls_first: bool,
+}
+
+impl From<&RowOrder> for OrderV2 {
+    fn from(order: &RowOrder) -> Self {
+        let column = |by: &OrderColumn| OrderColumnV2 {
+            column: by.column.0,
+            descending: by.descending,
+            nulls_first: by.nulls_first,
+        };
+        let segment_by = order.segment_by.iter().map(|id| id.0).collect();
+        Self { segment_by, order_by: order.order_by.iter().map(column).collect() }
+    }
+}
+
+impl OrderV2 {
+    #[must_use]
+    pub fn order(&self) -> RowOrder {
+        let column = |by: &OrderColumnV2| OrderColumn {
+            column: ColumnId(by.column),
+            descending: by.descending,
+            nulls_first: by.nulls_first,
+        };
+        let segment_by = self.segment_by.iter().map(|id| ColumnId(*id)).collect();
+        RowOrder { segment_by, order_by: self.order_by.iter().map(column).collect() }
+    }
 }
 
 impl From<&TableSchema> for SchemaV1 {

@@ -21,7 +21,7 @@ use meridian_proto::ChunkId;
 use self::batch::{KIND_CHUNKS, KIND_MARK, KIND_START, Part};
 use self::header::{HEADER_BYTES, WAL_FORMAT_VERSION};
 use self::recovery::{FileState, Listed};
-use crate::disk::{self, AlignedBuffer, Disk, DiskFile};
+use crate::disk::{self, AlignedBuffer, BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::layout;
 use crate::record::LogRecord;
@@ -40,17 +40,23 @@ pub struct WalOptions {
     pub file_bytes: u64,
 }
 
-/// A record with the rows that belong to it, as on the wire.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct WalEntry {
-    pub record: LogRecord,
-    pub rows: Bytes,
+/// A place in one shard's WAL. It never leaves the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub struct WalPosition {
+    /// Sequence of the file.
+    pub file: u64,
+    pub offset: u64,
 }
 
-impl WalEntry {
-    #[must_use]
-    pub fn part(&self) -> Part {
-        Part { kind: self.record.kind(), head: self.record.encode(), rows: self.rows.clone() }
+impl From<(u64, u64)> for WalPosition {
+    fn from((file, offset): (u64, u64)) -> Self {
+        Self { file, offset }
+    }
+}
+
+impl From<WalPosition> for (u64, u64) {
+    fn from(position: WalPosition) -> Self {
+        (position.file, position.offset)
     }
 }
 
@@ -92,11 +98,11 @@ struct Active<D: Disk> {
 }
 
 impl<D: Disk> Wal<D> {
-    /// Opens or creates the log. Hands every valid record to `visit`, in order, with the sequence of its file.
+    /// Opens or creates the log. Hands every valid record to `visit`, in order, with its position.
     pub async fn open(
         disk: &D,
         options: &WalOptions,
-        visit: impl FnMut(u64, WalEntry) -> Result<(), EngineError>,
+        visit: impl FnMut(WalPosition, LogRecord) -> Result<(), EngineError>,
     ) -> Result<(Self, WalReport), EngineError> {
         disk.create_directory(&options.directory).await?;
         if let Some(parent) = options.directory.parent() {
@@ -164,8 +170,8 @@ impl<D: Disk> Wal<D> {
     /// Writes the records as one batch. When it returns, they are durable in the file with the returned sequence. After
     /// an error none of them is in the log, except after a failed sync: the outcome is then unknown, and the process
     /// ends.
-    pub async fn commit(&self, entries: &[WalEntry]) -> Result<u64, EngineError> {
-        self.commit_parts(entries.iter().map(WalEntry::part).collect()).await
+    pub async fn commit(&self, records: &[LogRecord]) -> Result<u64, EngineError> {
+        self.commit_parts(records.iter().map(record_part).collect()).await
     }
 
     /// Writes an empty record that proves, by its position, that everything before it was synced. If the last batch
@@ -175,6 +181,7 @@ impl<D: Disk> Wal<D> {
     }
 
     async fn commit_parts(&self, mut parts: Vec<Part>) -> Result<u64, EngineError> {
+        assert!(!parts.is_empty(), "an empty batch would read as the end of the log");
         let active = self.room_for(batch::batch_bytes(&parts)).await?;
         let start = active.position.get();
         if start == HEADER_BYTES as u64 {
@@ -189,8 +196,12 @@ impl<D: Disk> Wal<D> {
         let batch_start = u32::try_from(start).expect("a file is shorter than 4 GiB");
         let buffer = batch::encode(active.sequence, batch_start, &parts);
         let end = start + buffer.len() as u64;
+        assert!(start.is_multiple_of(BLOCK_BYTES as u64), "a batch at {start} would rewrite a synced block");
+        let room = active.bytes.get().next_multiple_of(BLOCK_BYTES as u64);
+        assert!(end <= room || start == HEADER_BYTES as u64, "only a file's first batch makes it longer");
         active.file.write_at(start, buffer).await?;
         active.file.sync().await?;
+        assert_eq!(self.end(), (active.sequence, start).into(), "one batch is in flight at a time");
         active.position.set(end);
         active.bytes.set(active.bytes.get().max(end));
         self.begun.borrow_mut().insert(active.sequence, active.bytes.get());
@@ -199,8 +210,8 @@ impl<D: Disk> Wal<D> {
 
     /// Whether the records can be written without creating a file.
     #[must_use]
-    pub fn has_room(&self, entries: &[WalEntry]) -> bool {
-        let bytes = batch::batch_bytes(&entries.iter().map(WalEntry::part).collect::<Vec<_>>()) as u64;
+    pub fn has_room(&self, records: &[LogRecord]) -> bool {
+        let bytes = batch::batch_bytes(&records.iter().map(record_part).collect::<Vec<_>>()) as u64;
         let active = self.active.borrow();
         let fits = active.as_ref().is_some_and(|active| active.position.get() + bytes <= active.bytes.get());
         fits || !self.ready.borrow().is_empty()
@@ -233,6 +244,7 @@ impl<D: Disk> Wal<D> {
     }
 
     fn activate(&self, ready: Ready<D>, position: u64, previous_end: u64) -> Rc<Active<D>> {
+        assert!(ready.sequence >= self.end().file, "log files are used in order");
         let active = Rc::new(Active {
             sequence: ready.sequence,
             file: ready.file,
@@ -336,6 +348,12 @@ impl<D: Disk> Wal<D> {
         self.ready.borrow().is_empty()
     }
 
+    /// A position behind all synced records, and not behind any later one.
+    #[must_use]
+    pub fn end(&self) -> WalPosition {
+        self.active.borrow().as_ref().map_or((0, 0), |active| (active.sequence, active.position.get())).into()
+    }
+
     /// Bytes of the files that have records.
     #[must_use]
     pub fn bytes(&self) -> u64 {
@@ -347,6 +365,11 @@ impl<D: Disk> Wal<D> {
     pub fn oldest(&self) -> Option<u64> {
         self.begun.borrow().first_key_value().map(|(sequence, _)| *sequence)
     }
+}
+
+fn record_part(record: &LogRecord) -> Part {
+    let (head, rows) = record.encode();
+    Part { kind: record.kind(), head, rows }
 }
 
 fn start_part(previous_end: u64) -> Part {

@@ -20,6 +20,7 @@ use meridian_engine::{
     Answer, ChunkSpec, CompactionLimits, CompressionOrder, Decide, Decision, DiskError, EngineError, OrderBy, Question,
     RecoveryReport, Scan, Settled, Shard, ShardOptions, SimulatedDisk, SortKey, Write, WriteMode,
 };
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{
     ChunkId, ClusterId, ColumnId, CommandId, Epoch, NodeId, ProducerId, Refusal, SchemaVersion, Sequence, ShardId,
@@ -366,8 +367,15 @@ impl World {
         for chunk in CHUNKS {
             let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
             let (epoch, max_read) = (self.epoch(), Ts(self.tick()));
-            let spec = ChunkSpec { chunk, table: TableId(16_400), epoch, schema: ledger::schema(), sort, max_read };
-            shard.open_chunk(spec).await.map_err(|refusal| self.refused("open", &refusal))?;
+            let spec = ChunkSpec {
+                chunk,
+                table: TableId(16_400),
+                replicas: ReplicaSet::alone(options().node, epoch),
+                schema: ledger::schema(),
+                sort,
+                max_read,
+            };
+            shard.create_chunk(spec).await.map_err(|refusal| self.refused("open", &refusal))?;
         }
         Ok(())
     }

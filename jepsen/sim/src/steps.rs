@@ -14,6 +14,7 @@ use meridian_engine::{
     ChunkSizes, ChunkSpec, CompactionLimits, CompressionOrder, Scan, Settled, Shard, ShardOptions, SimulatedDisk,
     SortKey, Write, WriteMode,
 };
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::{
     ChunkId, ColumnId, CommandId, Epoch, ProducerId, Refusal, SchemaVersion, Sequence, TableId, TransactionId, Ts,
@@ -242,7 +243,16 @@ fn plain_options() -> ShardOptions {
 async fn take_office(shard: &Shard<SimulatedDisk>, epoch: Epoch) -> Result<(), Refusal> {
     let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
     let (table, schema, max_read) = (TableId(16_400), ledger::schema(), Ts(10));
-    shard.open_chunk(ChunkSpec { chunk: CHUNK, table, epoch, schema, sort, max_read }).await
+    shard
+        .create_chunk(ChunkSpec {
+            chunk: CHUNK,
+            table,
+            replicas: ReplicaSet::alone(options().node, epoch),
+            schema,
+            sort,
+            max_read,
+        })
+        .await
 }
 
 async fn write(shard: &Shard<SimulatedDisk>, number: i64, mode: WriteMode) -> Result<(), Refusal> {

@@ -1,43 +1,63 @@
-//! Many seeds keep the promises, and every planted bug is caught.
+//! Whole clusters keep the promises under many seeds, and every planted bug is caught.
 //!
 //! A failing seed is reported with the command that runs it again. To run more seeds without a time limit, from seed
 //! 5000 on: `MERIDIAN_SIM_SEEDS=1000000 MERIDIAN_SIM_FIRST=5000 cargo test --profile ci -p jepsen-sim --test seeds
-//! keep_the_promises -- --nocapture`.
+//! keep_the_promises -- --nocapture`. `MERIDIAN_SIM_TRACE=1` prints faults, epochs and records.
 
+use jepsen_sim::cluster::{PLANTS, Plant, Summary, run};
 use jepsen_sim::seeds::{Seeds, again, planted};
-use jepsen_sim::world::run;
-use jepsen_sim::{PLANTS, Plant};
 
-const SEEDS_MOST: u64 = 2000;
+const SEEDS_MOST: u64 = 1000;
+const PLANT_SEEDS: u64 = 2000;
+/// Events that must happen in every fifth run on average, or the runs prove too little.
+const EVENTS: [&str; 17] = [
+    "abandoned stages",
+    "aborts",
+    "commits",
+    "conflicts",
+    "copies",
+    "crashes",
+    "cuts",
+    "drops",
+    "joins",
+    "lock waits",
+    "lost disks",
+    "lost gateways",
+    "moves",
+    "promotions",
+    "proofs",
+    "reads",
+    "shrinks",
+];
 
 #[test]
-fn transactions_and_reads_keep_the_promises() {
+fn clusters_under_faults_keep_the_promises() {
     let (seeds, plant) = (Seeds::asked(SEEDS_MOST), planted(Plant::named));
     let summaries = seeds
         .run(|seed| run(seed, plant))
-        .unwrap_or_else(|(seed, broken)| panic!("{broken:?}\nagain: {}", again("keep_the_promises", seed, plant)));
-    let count = summaries.len();
-    let (mut acknowledged, mut reads, mut crashes) = (0, 0, 0);
-    for summary in summaries {
-        acknowledged += summary.acknowledged;
-        reads += summary.reads;
-        crashes += summary.crashes;
+        .unwrap_or_else(|(seed, broken)| panic!("{broken}\nagain: {}", again("keep_the_promises", seed, plant)));
+    let (count, mut all) = (summaries.len() as u64, Summary::new());
+    summaries.into_iter().flatten().for_each(|(event, times)| *all.entry(event).or_default() += times);
+    println!("{count} seeds: {all:?}");
+    for event in EVENTS.into_iter().filter(|_| count >= SEEDS_MOST) {
+        assert!(all.get(event).is_some_and(|times| *times >= count / 5), "too few {event}");
     }
-    println!("{count} seeds: {acknowledged} acknowledged, {reads} reads, {crashes} crashes");
-    assert!(acknowledged >= count && reads >= count, "too little happened");
 }
 
 #[test]
 fn the_same_seed_runs_the_same() {
-    assert_eq!(run(5, None), run(5, None));
+    for seed in 0..10 {
+        assert_eq!(run(seed, None), run(seed, None));
+    }
 }
 
 #[test]
-fn planted_bugs_are_caught() {
-    let caught = |plant: Plant| (0..SEEDS_MOST).find_map(|seed| run(seed, Some(plant)).err());
-    for plant in PLANTS {
-        let broken = caught(plant).unwrap_or_else(|| panic!("{plant:?} is not caught by {SEEDS_MOST} seeds"));
-        let again = again("keep_the_promises", broken.seed, Some(plant));
-        println!("{plant:?}: seed {} at step {}: {}\nagain: {again}", broken.seed, broken.step, broken.what);
-    }
+fn planted_bugs_are_caught_by_random_runs() {
+    let is_missed = |plant: &&Plant| {
+        let Err((seed, broken)) = Seeds::up_to(PLANT_SEEDS).run(|seed| run(seed, Some(**plant))) else { return true };
+        println!("{plant:?} at seed {seed}: {broken}");
+        run(seed, None).is_err()
+    };
+    let missed: Vec<_> = PLANTS.iter().filter(|plant| plant.is_built_in()).filter(is_missed).collect();
+    assert!(missed.is_empty(), "{PLANT_SEEDS} seeds do not catch {missed:?}");
 }

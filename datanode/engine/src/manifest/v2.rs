@@ -1,9 +1,12 @@
-//! The manifest of format version 2, which release 0.1.0 wrote: it cannot list open transactions below a low-water
-//! mark.
+//! The manifest of format version 2, which release 0.1.0 wrote. It has one list for stages, dedupe entries and
+//! decisions.
 
+use meridian_proto::ChunkId;
 use rkyv::{Archive, Deserialize, Serialize};
 
-use super::{CompressionV2, ManifestV3, SegmentV2, SettledV3, TransactionV1};
+use super::state::{DecisionV3, EndedV3, SettledV3, StageV3, StateV3};
+use super::{CompressionV2, ManifestV3, SegmentV2};
+use crate::replica::ANY_TIME;
 use crate::stored::{SchemaV1, SortKeyV1};
 
 #[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
@@ -27,23 +30,65 @@ pub struct LowWaterV1 {
     pub sequence: u64,
 }
 
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct TransactionV1 {
+    pub producer: u64,
+    pub sequence: u64,
+    pub phase: PhaseV1,
+    pub pieces: Vec<PieceV1>,
+    pub participants: Vec<u64>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub enum PhaseV1 {
+    Staged { holder: u64 },
+    Committed { commit: u64 },
+    Aborted,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct PieceV1 {
+    pub piece: u32,
+    pub command: u32,
+    pub row_count: u64,
+    pub is_one_phase: bool,
+}
+
 impl ManifestV2 {
-    /// The same manifest in the newest version.
-    pub fn upgrade(self) -> ManifestV3 {
+    /// The same manifest in the newest version. The epoch of its last record is unknown, and counts as 0.
+    pub fn upgrade(mut self, chunk: ChunkId) -> ManifestV3 {
+        let schema = self.schemas.pop().unwrap_or(SchemaV1 { version: 0, columns: Vec::new() });
         let settled = |low: LowWaterV1| SettledV3 { producer: low.producer, below: low.sequence, open: Vec::new() };
-        ManifestV3 {
-            table: self.table,
-            schemas: self.schemas,
-            sort: self.sort,
-            epoch: self.epoch,
-            flushed_upto: self.flushed_upto,
-            segment_next: self.segment_next,
-            segments: self.segments,
+        let mut state = StateV3 {
+            lsn: self.flushed_upto,
+            horizon: self.history_upto,
+            schema_version: schema.version,
             settled: self.low_waters.into_iter().map(settled).collect(),
-            transactions: self.transactions,
-            compression: self.compression,
-            history_upto: self.history_upto,
-            deletions: Vec::new(),
+            ..StateV3::default()
+        };
+        self.transactions.into_iter().for_each(|transaction| transaction.add_to(&mut state, chunk));
+        let Self { table, sort, epoch, segment_next, segments, compression, .. } = self;
+        let (arrived_at, bitmaps) = ((0, 0), Vec::new());
+        ManifestV3 { table, schema, sort, epoch, arrived_at, segment_next, segments, bitmaps, compression, state }
+    }
+}
+
+impl TransactionV1 {
+    fn add_to(self, state: &mut StateV3, chunk: ChunkId) {
+        let transaction = (self.producer, self.sequence);
+        let commit = match self.phase {
+            PhaseV1::Staged { holder } => {
+                let pieces = self.pieces.iter().map(|piece| (piece.piece, piece.command, piece.row_count)).collect();
+                return state.stages.push(StageV3 { transaction, holder, pieces, time: Some(ANY_TIME) });
+            }
+            PhaseV1::Committed { commit } => Some(commit),
+            PhaseV1::Aborted => None,
+        };
+        let pieces = self.pieces.iter().map(|piece| (piece.piece, piece.row_count)).collect();
+        state.ended.push(EndedV3 { transaction, commit, pieces });
+        if !self.participants.is_empty() {
+            let participants = self.participants.into_iter().filter(|other| *other != chunk.0).collect();
+            state.decisions.push(DecisionV3 { transaction, commit, participants });
         }
     }
 }

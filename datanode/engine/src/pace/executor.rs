@@ -82,7 +82,8 @@ pub async fn sleep(wait: Duration) {
     match simulation() {
         Some(simulation) => {
             let until = simulation.now.get() + wait;
-            Timer { simulation, until }.await;
+            let number = simulation.timer_next.replace(simulation.timer_next.get() + 1);
+            Timer { simulation, until, number }.await;
         }
         None => glommio::timer::sleep(wait).await,
     }
@@ -311,6 +312,8 @@ impl<T> Drop for SimulatedTask<T> {
 struct Timer {
     simulation: Rc<Simulation>,
     until: Duration,
+    /// Number of the one entry that the timer has, however often it is polled.
+    number: u64,
 }
 
 impl Future for Timer {
@@ -320,10 +323,14 @@ impl Future for Timer {
         if self.simulation.now.get() >= self.until {
             return Poll::Ready(());
         }
-        let number = self.simulation.timer_next.get();
-        self.simulation.timer_next.set(number + 1);
-        self.simulation.timers.borrow_mut().insert((self.until, number), context.waker().clone());
+        self.simulation.timers.borrow_mut().insert((self.until, self.number), context.waker().clone());
         Poll::Pending
+    }
+}
+
+impl Drop for Timer {
+    fn drop(&mut self) {
+        self.simulation.timers.borrow_mut().remove(&(self.until, self.number));
     }
 }
 

@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use meridian_proto::Refusal;
 
-use super::flush::wait_at_most;
 use super::unread::{Unread, UnreadScans};
+use crate::pace::wait_at_most;
 use crate::pace::{Signal, executor};
 
 /// Most scans that may wait for memory; further ones are refused at once.

@@ -1,102 +1,103 @@
-//! The commit loop: writes all waiting records as one batch, applies them and answers.
+//! The commit loop: writes all waiting records as one batch, and tells their replicas that they are durable.
 
+use std::cell::{Cell, RefCell};
+use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 
-use arrow::array::RecordBatch;
-use futures::channel::oneshot;
-use meridian_proto::Refusal;
+use meridian_proto::{Lsn, Refusal};
 use tracing::{error, warn};
 
+use super::Inner;
 use super::chunk::Chunk;
-use super::{Inner, inner};
-use crate::disk::Disk;
+use super::lifecycle::ShardLife;
+use super::pending::Waiter;
+use super::space::read_only;
+use crate::disk::{Disk, DiskError};
 use crate::error::EngineError;
-use crate::record::{Body, LogRecord, RowsBody, Standing};
-use crate::wal::WalEntry;
+use crate::pace::Signal;
+use crate::record::LogRecord;
 
 /// Size of one batch, about. A batch of 8 MiB takes 5-8 ms to write, and the next one waits for it.
 const BATCH_BYTES_MAX: usize = 8 << 20;
 
-/// A record on its way into the log.
-pub struct Queued<D: Disk> {
-    pub chunk: Rc<Chunk<D>>,
-    pub entry: WalEntry,
-    /// Decoded rows, and the memory that they count for.
-    pub rows: Option<(RecordBatch, usize)>,
-    pub done: oneshot::Sender<Result<(), Refusal>>,
+/// Records on their way into the log.
+pub struct CommitQueue<D: Disk> {
+    records: RefCell<VecDeque<(LogRecord, Author<D>)>>,
+    pub filled: Signal,
+    /// Whether the log ends with a mark.
+    pub is_marked: Cell<bool>,
+    pub mark_wanted: Cell<bool>,
+    /// Raised when no log file is ready to follow the active one.
+    pub ready_wanted: Signal,
+}
+
+/// The party that learns whether a record became durable.
+pub enum Author<D: Disk> {
+    Replica(Rc<Chunk<D>>),
+    /// The shard itself, which removes or receives a chunk.
+    Shard(Waiter),
+}
+
+impl<D: Disk> Default for CommitQueue<D> {
+    fn default() -> Self {
+        Self {
+            records: RefCell::default(),
+            filled: Signal::default(),
+            is_marked: Cell::new(false),
+            mark_wanted: Cell::new(false),
+            ready_wanted: Signal::default(),
+        }
+    }
 }
 
 impl<D: Disk> Inner<D> {
-    /// Queues a record. Must follow the append in the core without a yield.
-    pub fn enqueue(
-        &self,
-        chunk: &Rc<Chunk<D>>,
-        record: LogRecord,
-        rows: Option<(bytes::Bytes, RecordBatch, usize)>,
-    ) -> oneshot::Receiver<Result<(), Refusal>> {
-        let (done, receiver) = oneshot::channel();
-        let (bytes, rows) = match rows {
-            Some((bytes, batch, memory)) => (bytes, Some((batch, memory))),
-            None => (bytes::Bytes::new(), None),
-        };
-        if self.fatal.borrow().is_some() {
-            // The commit loop has ended. The receiver notices that its sender was dropped.
-            return receiver;
-        }
-        self.queued_bytes.set(self.queued_bytes.get() + rows.as_ref().map_or(0, |(_, memory)| *memory));
-        let entry = WalEntry { record, rows: bytes };
-        self.queue.borrow_mut().push_back(Queued { chunk: Rc::clone(chunk), entry, rows, done });
-        self.queue_filled.raise();
-        receiver
+    pub fn enqueue(&self, record: LogRecord, author: Author<D>) {
+        self.commits.records.borrow_mut().push_back((record, author));
+        self.commits.filled.raise();
     }
 
     pub async fn commit_loop(self: Rc<Self>) {
-        loop {
-            let filled = self.queue_filled.next();
-            let batch = self.take_batch();
-            if batch.is_empty() {
-                if (self.mark_wanted.take() || self.is_closing.get())
-                    && let Err(error) = self.mark().await
-                {
-                    return self.fail(error);
-                }
-                if self.is_closing.get() && self.queue.borrow().is_empty() {
-                    return;
-                }
-                if self.queue.borrow().is_empty() {
-                    filled.await;
-                }
-                continue;
-            }
-            let entries: Vec<WalEntry> = batch.iter().map(|queued| queued.entry.clone()).collect();
-            if self.is_read_only() && !self.wal.has_room(&entries) {
-                // Refused without a try: filling a new file with zeros until the disk is full takes long.
-                self.give_up(batch, &inner::read_only());
-                continue;
-            }
-            match self.wal.commit(&entries).await {
-                Ok(sequence) => {
-                    if let Err(error) = self.come_into_force(batch, sequence) {
-                        return self.fail(error);
-                    }
-                    if self.wal.wants_ready() {
-                        self.ready_wanted.raise();
-                    }
-                }
-                Err(error) if error.is_disk_full() => {
-                    self.note_space(&error);
-                    self.give_up(batch, &error.into());
-                }
-                Err(error) => {
-                    drop(batch);
-                    return self.fail(error);
-                }
-            }
+        if let Err(error) = self.commit_until_closed().await {
+            self.fail(error);
         }
     }
 
+    async fn commit_until_closed(&self) -> Result<(), EngineError> {
+        while self.life.failure().is_none() {
+            let filled = self.commits.filled.next();
+            let (records, authors) = self.take_batch();
+            if !records.is_empty() {
+                self.commit(&records, authors).await?;
+            } else if !self.life.is_running() {
+                return self.mark().await;
+            } else if self.commits.mark_wanted.take() {
+                self.mark().await?;
+            } else {
+                filled.await;
+            }
+        }
+        Ok(())
+    }
+
+    async fn commit(&self, records: &[LogRecord], authors: Vec<Author<D>>) -> Result<(), EngineError> {
+        if self.is_read_only() && !self.wal.has_room(records) {
+            // Refused without a try: filling a new file with zeros until the disk is full takes long.
+            self.give_up(authors, &read_only());
+            return Ok(());
+        }
+        match self.wal.commit(records).await {
+            Ok(file) => self.report_durable(records, authors, file),
+            Err(error) if error.is_disk_full() => {
+                self.note_space(&error);
+                self.give_up(authors, &error.into());
+            }
+            Err(error) => return Err(error),
+        }
+        Ok(())
+    }
+
     async fn mark(&self) -> Result<(), EngineError> {
-        if self.is_marked.replace(true) {
+        if self.commits.is_marked.replace(true) {
             return Ok(());
         }
         match self.wal.mark().await {
@@ -105,93 +106,89 @@ impl<D: Disk> Inner<D> {
         }
     }
 
-    fn take_batch(&self) -> Vec<Queued<D>> {
-        let mut queue = self.queue.borrow_mut();
+    fn take_batch(&self) -> (Vec<LogRecord>, Vec<Author<D>>) {
+        let mut queue = self.commits.records.borrow_mut();
         let (mut count, mut bytes) = (0, 0);
-        while let Some(queued) = queue.get(count) {
-            bytes += queued.entry.rows.len();
+        while let Some((record, _)) = queue.get(count) {
+            bytes += record.bytes();
             if count > 0 && bytes > BATCH_BYTES_MAX {
                 break;
             }
             count += 1;
         }
-        queue.drain(..count).collect()
+        queue.drain(..count).unzip()
     }
 
-    /// Applies records that are durable now.
-    fn come_into_force(&self, batch: Vec<Queued<D>>, sequence: u64) -> Result<(), EngineError> {
-        self.is_marked.set(false);
-        for queued in batch {
-            let chunk = Rc::clone(&queued.chunk);
-            let is_stage =
-                matches!(&queued.entry.record.body, Body::Rows(RowsBody { standing: Standing::Staged { .. }, .. }));
-            self.release_queued(&queued);
-            let counted = self.counting(&chunk, |state| {
-                state.pins.insert(sequence);
-                state.replica.epoch_synced(queued.entry.record.epoch);
-                match &queued.entry.record.body {
-                    Body::Spec(spec) => state.apply_spec(spec),
-                    Body::Epoch | Body::Removed => Ok(()),
-                    Body::Rows(_) | Body::Decision(_) | Body::Resolve { .. } | Body::Undo { .. } => {
-                        let mut rows = queued.rows;
-                        let effects = state.replica.synced_next();
-                        effects.into_iter().try_for_each(|effect| state.apply(effect, rows.take()))
-                    }
+    fn report_durable(&self, records: &[LogRecord], authors: Vec<Author<D>>, file: u64) {
+        self.commits.is_marked.set(false);
+        let mut chunks = Vec::with_capacity(records.len());
+        for (record, author) in records.iter().zip(authors) {
+            match author {
+                Author::Replica(chunk) => {
+                    chunk.state.borrow_mut().pins.note_durable(record, file);
+                    chunk.state.borrow_mut().replica.synced();
+                    chunks.push(chunk);
                 }
-            });
-            counted.map_err(|error| EngineError::Rows(error.to_string()))?;
-            if !chunk.state.borrow().deletions.is_empty() {
-                self.compaction_wanted.note_deletions(chunk.id);
+                Author::Shard(waiter) => {
+                    self.removals.note_logged(record.chunk, file);
+                    // The send fails when the caller is gone.
+                    let _ = waiter.send(Ok(()));
+                }
             }
-            if is_stage {
-                self.staged_chunks.borrow_mut().insert(chunk.id);
-            }
-            chunk.progress.raise();
-            // The send fails when the caller is gone.
-            let _ = queued.done.send(Ok(()));
         }
+        chunks.iter().for_each(|chunk| self.resume(chunk));
         self.flush_if_due();
-        Ok(())
+        if self.wal.wants_ready() {
+            self.commits.ready_wanted.raise();
+        }
     }
 
     /// Refuses the batch and everything queued behind it: none of it is in the log.
-    fn give_up(&self, batch: Vec<Queued<D>>, refusal: &Refusal) {
-        let behind = std::mem::take(&mut *self.queue.borrow_mut());
-        let all: Vec<_> = batch.into_iter().chain(behind).collect();
-        for queued in &all {
-            self.release_queued(queued);
-            queued.chunk.state.borrow_mut().give_up(refusal);
+    fn give_up(&self, authors: Vec<Author<D>>, refusal: &Refusal) {
+        let behind = self.commits.records.take().into_iter().map(|(_, author)| author);
+        let mut chunks = BTreeMap::new();
+        for author in authors.into_iter().chain(behind) {
+            match author {
+                Author::Replica(chunk) => drop(chunks.insert(chunk.id, chunk)),
+                Author::Shard(waiter) => drop(waiter.send(Err(refusal.clone()))),
+            }
         }
-        for queued in all {
-            queued.chunk.progress.raise();
-            let _ = queued.done.send(Err(refusal.clone()));
+        for chunk in chunks.values() {
+            self.drive(chunk, |state| {
+                state.replica.log_refused(refusal);
+                state.pending.drop_rows_after(state.replica.appended());
+            });
         }
-        self.memory_freed.raise();
+        self.memory.freed.raise();
     }
 
-    fn release_queued(&self, queued: &Queued<D>) {
-        let memory = queued.rows.as_ref().map_or(0, |(_, memory)| *memory);
-        self.queued_bytes.set(self.queued_bytes.get() - memory);
+    /// Ends the shard when the error is a failed sync; gives it back for the caller.
+    pub fn fail_if_unsynced(&self, error: EngineError) -> EngineError {
+        if let EngineError::Disk(DiskError::SyncFailed { path, source }) = error {
+            let again = std::io::Error::new(source.kind(), source.to_string());
+            let copy = DiskError::SyncFailed { path: path.clone(), source: again };
+            self.fail(DiskError::SyncFailed { path, source }.into());
+            return copy.into();
+        }
+        error
     }
 
     /// Ends the shard, since nobody knows what the disk holds. Waiting callers learn only that the outcome is unknown.
     pub fn fail(&self, error: EngineError) {
         error!(shard = %self.options.shard, %error, "the shard cannot go on");
         let unknown = Refusal::OutcomeUnknown(error.to_string());
-        self.fatal.borrow_mut().get_or_insert_with(|| Rc::new(error));
-        self.queue.borrow_mut().clear();
+        self.life.enter(ShardLife::Failed(Rc::new(error)));
+        self.commits.records.borrow_mut().clear();
         for chunk in self.chunks.borrow().values() {
-            chunk.state.borrow_mut().given_up = (u64::MAX, Some(unknown.clone()));
-            chunk.progress.raise();
+            chunk.state.borrow_mut().pending.refuse_after(Lsn(0), &unknown);
         }
-        self.failed.raise();
-        self.memory_freed.raise();
+        self.memory.freed.raise();
     }
 
     /// Keeps a log file ready, so that writers do not wait when the active one is full.
     pub async fn ready_loop(self: Rc<Self>) {
-        while !self.is_closing.get() && self.fatal.borrow().is_none() {
-            let wanted = self.ready_wanted.next();
+        while self.life.is_running() {
+            let wanted = self.commits.ready_wanted.next();
             if self.wal.wants_ready()
                 && let Err(error) = self.wal.make_ready().await
             {
@@ -204,7 +201,7 @@ impl<D: Disk> Inner<D> {
 
     /// Reports the failure of a background task. Only a failed sync ends the shard.
     pub fn note_background(&self, error: EngineError, what: &'static str) {
-        if matches!(error, EngineError::Disk(crate::disk::DiskError::SyncFailed { .. })) {
+        if matches!(error, EngineError::Disk(DiskError::SyncFailed { .. })) {
             self.fail(error);
         } else {
             self.note_space(&error);

@@ -1,35 +1,60 @@
 //! Compaction in the background: one job at a time over all chunks of the shard, so that one memory budget is enough.
 
+use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use meridian_proto::ChunkId;
+use futures::lock::Mutex;
+use meridian_proto::{ChunkId, Ts};
 use tracing::debug;
 
 use super::Inner;
-use super::chunk::{Chunk, ChunkState, LiveSegment};
-use super::flush::wait_at_most;
+use super::chunk::{Chunk, ChunkState};
+use super::due::Due;
+use super::live_segment::LiveSegment;
 use super::pick::{self, Job, RunFacts};
 use super::rewrite::{CompressionChange, Rewrite};
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
 use crate::order::RowOrder;
-use crate::pace::executor;
+use crate::pace::executor::{self, Queue};
+use crate::pace::{Signal, wait_at_most};
 
 /// Pause before a chunk is retried whose rewrite failed: the cause, damage or a full disk, does not pass at once.
-pub(super) const RETRY_AFTER: Duration = Duration::from_secs(60);
+const RETRY_AFTER: Duration = Duration::from_secs(60);
+
+pub struct Rewrites {
+    pub queue: Queue,
+    /// Chunks with work in the background.
+    pub due: Rc<Due>,
+    /// Locked during a rewrite of any chunk.
+    pub turn: Mutex<()>,
+    /// Raised when a compaction ends.
+    pub finished: Signal,
+    /// Snapshots below this one are never read again (R24).
+    pub horizon: Cell<Ts>,
+}
+
+impl Rewrites {
+    pub fn new(queue: Queue, due: Rc<Due>) -> Self {
+        Self { queue, due, turn: Mutex::new(()), finished: Signal::default(), horizon: Cell::default() }
+    }
+}
 
 impl<D: Disk> Inner<D> {
     /// Runs compactions and purges that are due, and deletes files that readers have left.
     pub async fn compact_loop(self: Rc<Self>) {
-        while !self.is_closing.get() && self.fatal.borrow().is_none() {
-            let wanted = self.compaction_wanted.next();
+        while self.life.is_running() {
+            let wanted = self.rewrites.due.next();
             if let Err(error) = self.remove_left().await {
                 self.note_background(error, "files of old segments stay until the next start");
             }
+            if self.follow_next_wish(executor::now()).await {
+                continue;
+            }
             if let Some(chunk) = self.pick_compaction(executor::now()) {
                 self.compact_noted(&chunk).await;
-                self.rewritten.raise();
+                self.rewrites.finished.raise();
                 continue;
             }
             let now = executor::now();
@@ -61,10 +86,10 @@ impl<D: Disk> Inner<D> {
     }
 
     async fn remove_left(&self) -> Result<(), EngineError> {
-        for id in self.compaction_wanted.take_leftovers() {
+        for id in self.rewrites.due.take_leftovers() {
             let Ok(chunk) = self.chunk(id) else { continue };
             let _flushing = chunk.flushing.lock().await;
-            if !chunk.is_leaving.get() {
+            if !chunk.is_leaving() {
                 self.remove_leftovers(&chunk).await?;
             }
         }
@@ -77,14 +102,14 @@ impl<D: Disk> Inner<D> {
             return None;
         }
         let is_possible =
-            |chunk: &Rc<Chunk<D>>| !chunk.is_leaving.get() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
+            |chunk: &Rc<Chunk<D>>| !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
         let due = self.chunks_to_compact().into_iter().filter(is_possible);
         // The chunk with the most overlap first: its readers gain the most.
         let picked = due.filter_map(|chunk| {
             let facts = facts(&chunk.state.borrow());
             let job = pick::pick(&facts, self.options.compaction);
             if job.is_none() {
-                self.compaction_wanted.note_compaction(chunk.id, false);
+                self.rewrites.due.note_compaction(chunk.id, false);
             }
             job.map(|_| (pick::overlap(&facts), chunk))
         });
@@ -95,34 +120,40 @@ impl<D: Disk> Inner<D> {
         let chunk = |id: ChunkId| {
             let chunk = self.chunk(id);
             if chunk.is_err() {
-                self.compaction_wanted.note_compaction(id, false);
+                self.rewrites.due.note_compaction(id, false);
             }
             chunk.ok()
         };
-        self.compaction_wanted.compactions().into_iter().filter_map(chunk).collect()
+        self.rewrites.due.compactions().into_iter().filter_map(chunk).collect()
     }
 
     /// Whether too many segments of the chunk overlap and a compaction is due that will change this.
     pub fn is_compaction_behind(&self, chunk: &Chunk<D>) -> bool {
-        let is_possible = !self.is_read_only() && !chunk.is_leaving.get() && chunk.rewrite_after.get().is_none();
+        let is_possible = !self.is_read_only() && !chunk.is_leaving() && chunk.rewrite_after.get().is_none();
         let is_over = || overlap(chunk) > self.options.compaction.overlap_max;
         let is_due = || pick::pick(&facts(&chunk.state.borrow()), self.options.compaction).is_some();
-        is_possible && self.compaction_wanted.is_compaction(chunk.id) && is_over() && is_due()
+        is_possible && self.rewrites.due.is_compaction(chunk.id) && is_over() && is_due()
     }
 
     /// Time of the next retry of a failed chunk.
     fn next_retry(&self, now: Instant) -> Option<Instant> {
-        let due = self.chunks_to_compact().into_iter();
+        let due = self.chunks_to_compact().into_iter().chain(self.chunks_with_wishes());
         due.filter_map(|chunk| chunk.rewrite_after.get()).filter(|retry| *retry > now).min()
     }
 
     async fn compact_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) {
-        match self.compact_chunk(chunk).await {
+        let compacted = self.compact_chunk(chunk).await;
+        self.note_rewrite(chunk, compacted, "a compaction failed and will be tried again");
+    }
+
+    /// Reports a failed rewrite, and sets the time of the chunk's next one.
+    pub fn note_rewrite<T>(&self, chunk: &Chunk<D>, result: Result<T, EngineError>, what: &'static str) {
+        match result {
             Ok(_) => chunk.rewrite_after.set(None),
             Err(error) => {
                 chunk.rewrite_after.set(Some(executor::now() + RETRY_AFTER));
                 if !matches!(error, EngineError::Interrupted(_)) {
-                    self.note_background(error, "a compaction failed and will be tried again");
+                    self.note_background(error, what);
                 }
             }
         }
@@ -130,7 +161,7 @@ impl<D: Disk> Inner<D> {
 
     /// Runs the chunk's next compaction; false when none is due any more.
     async fn compact_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<bool, EngineError> {
-        let _turn = self.rewrite_turn.lock().await;
+        let _turn = self.rewrites.turn.lock().await;
         let _rewriting = chunk.rewriting.lock().await;
         let started = executor::now();
         let rewrite = {

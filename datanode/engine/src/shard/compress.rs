@@ -1,9 +1,13 @@
 //! Compression of a chunk: all its decided rows are sorted in one order and fully encoded. A compressed chunk still
 //! accepts rows, which stay uncompressed until the chunk is compressed again.
+//!
+//! The primary logs the wish, and each replica rewrites its own files. A wish stays in the manifest until it is carried
+//! out, so neither a crash nor a failover loses it.
 
 use std::rc::Rc;
+use std::time::Instant;
 
-use meridian_proto::{ChunkId, ColumnId, Epoch, Refusal};
+use meridian_proto::{ChunkId, ColumnId, Epoch, Lsn, Refusal};
 use tracing::info;
 
 use super::chunk::{Chunk, ChunkState};
@@ -81,9 +85,12 @@ impl<D: Disk> Shard<D> {
             state.replica.check(epoch)?;
             state.compression_order(&order)?
         };
-        let inner = Rc::clone(self.inner());
-        let compressed = self.in_background(async move { inner.compress_chunk(&chunk, epoch, order).await }).await;
-        self.answered_background(compressed)
+        if chunk.state.borrow().is_as_wished(Some(&order)) {
+            return Ok(CompressOutcome::AlreadyCompressed);
+        }
+        let wish = Some(order.clone());
+        self.wish(chunk, epoch, wish, async move |inner, chunk, lsn| inner.compress_chunk(chunk, lsn, order).await)
+            .await
     }
 
     /// Turns the chunk into an ordinary one again, with its rows in the order of flushes.
@@ -91,9 +98,10 @@ impl<D: Disk> Shard<D> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
         chunk.state.borrow().replica.check(epoch)?;
-        let inner = Rc::clone(self.inner());
-        let decompressed = self.in_background(async move { inner.decompress_chunk(&chunk, epoch).await }).await;
-        self.answered_background(decompressed)
+        if chunk.state.borrow().is_as_wished(None) {
+            return Ok(DecompressOutcome::NotCompressed);
+        }
+        self.wish(chunk, epoch, None, async |inner, chunk, lsn| inner.decompress_chunk(chunk, lsn).await).await
     }
 
     /// `None` when the chunk is not here.
@@ -102,38 +110,80 @@ impl<D: Disk> Shard<D> {
         self.inner().chunk(chunk).ok().map(|chunk| chunk.state.borrow().sizes())
     }
 
-    fn answered_background<T>(&self, result: Result<Result<T, Refusal>, EngineError>) -> Result<T, Refusal> {
-        result.unwrap_or_else(|error| Err(self.inner().fail_if_unsynced(error).into()))
+    /// Logs a wish, then carries it out on this replica.
+    async fn wish<T: 'static>(
+        &self,
+        chunk: Rc<Chunk<D>>,
+        epoch: Epoch,
+        order: Option<RowOrder>,
+        carry_out: impl AsyncFnOnce(&Rc<Inner<D>>, &Rc<Chunk<D>>, Lsn) -> Result<T, EngineError> + 'static,
+    ) -> Result<T, Refusal> {
+        let inner = Rc::clone(self.inner());
+        let work = async move {
+            let _wishing = chunk.wishing.lock().await;
+            let lsn = inner.start(&chunk, |state| state.replica.wish(epoch, order))?.finish().await?;
+            let done = carry_out(&inner, &chunk, lsn).await;
+            // The background loop takes over a wish that failed.
+            inner.rewrites.due.raise();
+            done.map_err(|error| Refusal::from(inner.fail_if_unsynced(error)))
+        };
+        self.in_background(async move { Ok(work.await) }).await?
     }
 }
 
 impl<D: Disk> Inner<D> {
+    /// Carries out a wish that no request works on: at a backup, or after a crash. False when none is due.
+    pub async fn follow_next_wish(self: &Rc<Self>, now: Instant) -> bool {
+        let is_due =
+            |chunk: &Rc<Chunk<D>>| !self.is_read_only() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
+        for chunk in self.chunks_with_wishes().into_iter().filter(is_due) {
+            let wish = chunk.state.borrow().replica.state().wish.clone();
+            let (Some(wish), Some(_wishing)) = (wish, chunk.wishing.try_lock()) else { continue };
+            let followed = match wish.order {
+                Some(order) => self.compress_chunk(&chunk, wish.lsn, order).await.map(drop),
+                None => self.decompress_chunk(&chunk, wish.lsn).await.map(drop),
+            };
+            self.note_rewrite(&chunk, followed, "a chunk's compression was not changed; it will be tried again");
+            return true;
+        }
+        false
+    }
+
+    pub fn chunks_with_wishes(&self) -> Vec<Rc<Chunk<D>>> {
+        let has_wish = |chunk: Rc<Chunk<D>>| chunk.state.borrow().replica.state().wish.is_some();
+        let wishing = self.rewrites.due.wishes(|id| self.chunk(*id).is_ok_and(has_wish));
+        wishing.into_iter().flat_map(|id| self.chunk(id)).collect()
+    }
+
+    /// Ends a wish that asks for what the chunk is already.
+    async fn dismiss_wish(&self, chunk: &Chunk<D>, wish: Lsn) -> Result<(), EngineError> {
+        self.edit_manifest(chunk, |manifest| manifest.state.fulfil_wish(wish)).await?;
+        chunk.state.borrow_mut().replica.fulfil_wish(wish);
+        Ok(())
+    }
+
     async fn compress_chunk(
         self: &Rc<Self>,
         chunk: &Rc<Chunk<D>>,
-        epoch: Epoch,
+        wish: Lsn,
         order: RowOrder,
-    ) -> Result<Result<CompressOutcome, Refusal>, EngineError> {
-        let _turn = self.rewrite_turn.lock().await;
+    ) -> Result<CompressOutcome, EngineError> {
+        let _turn = self.rewrites.turn.lock().await;
         let _rewriting = chunk.rewriting.lock().await;
-        // The wait for a turn may have been long. If the epoch has changed, this request is stale.
-        if let Err(refusal) = chunk.state.borrow().replica.check(epoch) {
-            return Ok(Err(refusal));
-        }
         // A rewrite works from the manifest, so the manifest must know every decision (R8).
         self.flush_chunk(chunk).await?;
         let Some((rewrite, bytes_before)) = self.plan_compression(chunk, order) else {
-            return Ok(Ok(CompressOutcome::AlreadyCompressed));
+            return self.dismiss_wish(chunk, wish).await.map(|()| CompressOutcome::AlreadyCompressed);
         };
         let started = executor::now();
         let bytes_inputs = rewrite.inputs.iter().map(|input| input.stored.file_bytes).sum();
         let compression = CompressionV2 { order: (&rewrite.order).into(), bytes_before };
-        let fresh = self.rewrite(&rewrite, CompressionChange::Set(compression)).await?;
+        let fresh = self.rewrite(&rewrite, CompressionChange::Wished(wish, Some(compression))).await?;
         let (rows, bytes_after) = (fresh.iter().map(|s| s.rows).sum(), fresh.iter().map(|s| s.file_bytes).sum());
         info!(chunk = %chunk.id, rows, bytes_inputs, bytes_after, elapsed = ?(executor::now() - started), "compressed");
         self.finish_rewrite(rewrite).await?;
-        self.compaction_wanted.note_compaction(chunk.id, true);
-        Ok(Ok(CompressOutcome::Compressed { rows, bytes_before: bytes_inputs, bytes_after }))
+        self.rewrites.due.note_compaction(chunk.id, true);
+        Ok(CompressOutcome::Compressed { rows, bytes_before: bytes_inputs, bytes_after })
     }
 
     /// The rewrite of all decided segments, and the bytes that they were made from; `None` when they are compressed in
@@ -141,13 +191,13 @@ impl<D: Disk> Inner<D> {
     fn plan_compression(&self, chunk: &Rc<Chunk<D>>, order: RowOrder) -> Option<(Rewrite<D>, u64)> {
         let state = chunk.state.borrow();
         let inputs: Vec<_> = state.segments.iter().filter(|segment| segment.is_settled.get()).cloned().collect();
-        let is_same = state.compression.as_ref().is_some_and(|compression| compression.order.order() == order);
+        let is_same = state.files.compression.as_ref().is_some_and(|compression| compression.order.order() == order);
         if is_same && inputs.iter().all(|segment| segment.is_compressed.get()) {
             return None;
         }
         let plain = inputs.iter().filter(|segment| !segment.is_compressed.get());
         let plain_bytes: u64 = plain.map(|segment| segment.stored.file_bytes).sum();
-        let before = state.compression.as_ref().map_or(0, |compression| compression.bytes_before);
+        let before = state.files.compression.as_ref().map_or(0, |compression| compression.bytes_before);
         Some((
             Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true, purged: Rc::default() },
             before + plain_bytes,
@@ -157,28 +207,27 @@ impl<D: Disk> Inner<D> {
     async fn decompress_chunk(
         self: &Rc<Self>,
         chunk: &Rc<Chunk<D>>,
-        epoch: Epoch,
-    ) -> Result<Result<DecompressOutcome, Refusal>, EngineError> {
-        let _turn = self.rewrite_turn.lock().await;
+        wish: Lsn,
+    ) -> Result<DecompressOutcome, EngineError> {
+        let _turn = self.rewrites.turn.lock().await;
         let _rewriting = chunk.rewriting.lock().await;
-        if let Err(refusal) = chunk.state.borrow().replica.check(epoch) {
-            return Ok(Err(refusal));
+        self.flush_chunk(chunk).await?;
+        let is_compressed = chunk.state.borrow().files.compression.is_some();
+        if !is_compressed {
+            return self.dismiss_wish(chunk, wish).await.map(|()| DecompressOutcome::NotCompressed);
         }
         let rewrite = {
             let state = chunk.state.borrow();
-            if state.compression.is_none() {
-                return Ok(Ok(DecompressOutcome::NotCompressed));
-            }
             let compressed = state.segments.iter().filter(|segment| segment.is_compressed.get());
             let order = RowOrder::from(&state.sort);
             let inputs = compressed.cloned().collect();
             Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, purged: Rc::default() }
         };
-        self.rewrite(&rewrite, CompressionChange::Clear).await?;
+        self.rewrite(&rewrite, CompressionChange::Wished(wish, None)).await?;
         self.finish_rewrite(rewrite).await?;
-        self.compaction_wanted.note_compaction(chunk.id, true);
-        self.compaction_wanted.raise();
-        Ok(Ok(DecompressOutcome::Decompressed))
+        self.rewrites.due.note_compaction(chunk.id, true);
+        self.rewrites.due.raise();
+        Ok(DecompressOutcome::Decompressed)
     }
 }
 
@@ -212,13 +261,19 @@ impl<D: Disk> ChunkState<D> {
         Ok(RowOrder { segment_by, order_by })
     }
 
+    /// Whether a wish would change nothing, and need not be logged.
+    fn is_as_wished(&self, order: Option<&RowOrder>) -> bool {
+        let current = self.files.compression.as_ref().map(|compression| compression.order.order());
+        self.replica.state().wish.is_none() && current.as_ref() == order && !self.sizes().has_uncompressed_rows
+    }
+
     fn sizes(&self) -> ChunkSizes {
         let in_memory = self.memtable.rows() + self.frozen.as_ref().map_or(0, |frozen| frozen.rows());
         let mut sizes = ChunkSizes {
             rows: in_memory,
             segments: self.segments.len() as u64,
-            bytes_before_compression: self.compression.as_ref().map(|compression| compression.bytes_before),
-            is_compressed: self.compression.is_some(),
+            bytes_before_compression: self.files.compression.as_ref().map(|compression| compression.bytes_before),
+            is_compressed: self.files.compression.is_some(),
             ..ChunkSizes::default()
         };
         let mut has_plain = in_memory > 0;

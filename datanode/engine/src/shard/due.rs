@@ -17,6 +17,8 @@ pub struct Due {
     leftovers: RefCell<BTreeSet<ChunkId>>,
     /// Chunks with deleted rows.
     deletions: RefCell<BTreeSet<ChunkId>>,
+    /// Chunks with a wish for compression.
+    wishes: RefCell<BTreeSet<ChunkId>>,
 }
 
 impl Due {
@@ -56,6 +58,18 @@ impl Due {
     /// Keeps the chunks for which `has_any` is true.
     pub fn retain_deletions(&self, has_any: impl FnMut(&ChunkId) -> bool) {
         self.deletions.borrow_mut().retain(has_any);
+    }
+
+    pub fn note_wish(&self, chunk: ChunkId) {
+        if self.wishes.borrow_mut().insert(chunk) {
+            self.signal.raise();
+        }
+    }
+
+    /// Keeps and returns the chunks for which `has_wish` is true.
+    pub fn wishes(&self, has_wish: impl FnMut(&ChunkId) -> bool) -> BTreeSet<ChunkId> {
+        self.wishes.borrow_mut().retain(has_wish);
+        self.wishes.borrow().clone()
     }
 
     pub fn note_leftovers(&self, chunk: ChunkId) {

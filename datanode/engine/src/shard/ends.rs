@@ -1,17 +1,21 @@
 //! Ends of transactions that their gateway did not end: the undecided ones of this shard, and the decisions of chunks
 //! whose table was dropped (R13, R14).
 
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use arrow::array::RecordBatch;
-use futures::future::try_join_all;
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
 
 use super::chunk::Chunk;
+use super::options::ChunkSpec;
+use super::recovery::Past;
 use super::{ScanStream, Shard};
 use crate::disk::Disk;
 use crate::leaf::Want;
-use crate::replica::Decision;
+use crate::replica::{Decision, Role, Verdict};
 use crate::scan::{BATCH_ROWS_MAX, Scan};
 
 /// An undecided transaction with rows in a chunk.
@@ -26,13 +30,24 @@ pub struct OpenStage {
     pub is_old: bool,
 }
 
-/// A chunk's decision, and the chunks that must learn it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Verdict {
-    pub transaction: TransactionId,
-    /// `None`: aborted.
-    pub commit: Option<Ts>,
-    pub participants: Vec<ChunkId>,
+/// The shard's index of undecided transactions.
+pub struct Stages {
+    /// Chunks that may have some.
+    pub chunks: RefCell<BTreeSet<ChunkId>>,
+    /// Stages found at the start in a log that an older release may have written.
+    old: BTreeSet<(ChunkId, TransactionId)>,
+    /// Outcomes that the log contained of chunks that are removed.
+    past_outcomes: BTreeMap<TransactionId, Option<Ts>>,
+}
+
+impl Stages {
+    pub fn new<'a, D: Disk>(past: Past, chunks: impl Iterator<Item = &'a Rc<Chunk<D>>>) -> Self {
+        let mut old = BTreeSet::new();
+        for chunk in chunks.filter(|_| past.is_old) {
+            old.extend(chunk.state.borrow().replica.stages().map(|(transaction, _)| (chunk.id, transaction)));
+        }
+        Self { chunks: RefCell::default(), old, past_outcomes: past.outcomes }
+    }
 }
 
 impl<D: Disk> Shard<D> {
@@ -41,11 +56,11 @@ impl<D: Disk> Shard<D> {
     pub fn open_stages(&self) -> Vec<OpenStage> {
         let inner = self.inner();
         let mut found = Vec::new();
-        inner.staged_chunks.borrow_mut().retain(|id| {
+        inner.stages.chunks.borrow_mut().retain(|id| {
             let Ok(chunk) = inner.chunk(*id) else { return false };
             let before = found.len();
             let open = |(transaction, holder)| {
-                let is_old = inner.old_stages.borrow().contains(&(*id, transaction));
+                let is_old = inner.stages.old.contains(&(*id, transaction));
                 OpenStage { chunk: *id, transaction, holder, is_old }
             };
             found.extend(chunk.state.borrow().replica.stages().map(open));
@@ -60,29 +75,44 @@ impl<D: Disk> Shard<D> {
         let inner = self.inner();
         inner.check_alive()?;
         let Ok(chunk) = inner.chunk(id) else { return Ok(None) };
-        chunk.is_retired.set(true);
-        let appended = chunk.state.borrow().replica.appended();
-        chunk.wait_synced(appended).await?;
-        let undecided: Vec<TransactionId> = {
-            let state = chunk.state.borrow();
-            state.replica.stages().filter(|(_, holder)| *holder == id).map(|(transaction, _)| transaction).collect()
-        };
-        try_join_all(undecided.into_iter().map(|transaction| self.abandon(id, transaction))).await?;
-        Ok(Some(verdicts(&chunk)))
+        self.retire(&chunk).await?;
+        let state = chunk.state.borrow();
+        Ok(Some(state.replica.state().decisions.values().cloned().collect()))
+    }
+
+    async fn retire(&self, chunk: &Rc<Chunk<D>>) -> Result<(), Refusal> {
+        if let Some(spec) = self.last_spec(chunk) {
+            self.open_chunk(spec).await?;
+        }
+        self.inner().start(chunk, |state| state.replica.retire())?.finish().await
+    }
+
+    /// The spec with which a dropped chunk resumes after a restart: the catalog has neither its table nor a new epoch
+    /// for it. Only the sole replica may resume so; a chunk with peers must be opened before it is retired.
+    fn last_spec(&self, chunk: &Chunk<D>) -> Option<ChunkSpec> {
+        let state = chunk.state.borrow();
+        let is_out_of_office = matches!(state.replica.role(), Role::Fenced | Role::TakingOffice);
+        (is_out_of_office && !state.replica.has_peers()).then(|| ChunkSpec {
+            chunk: chunk.id,
+            table: state.table,
+            replicas: ReplicaSet::alone(self.inner().options.node, state.replica.epoch()),
+            schema: state.schema.as_ref().clone(),
+            sort: state.sort.clone(),
+            max_read: Ts(0),
+        })
     }
 
     /// Ends a transaction at a holder that is being dropped; `None`: the chunk is not here.
     pub async fn abandon(&self, id: ChunkId, transaction: TransactionId) -> Result<Option<Decision>, Refusal> {
-        if self.inner().chunk(id).is_err() {
-            return Ok(None);
-        }
+        let Ok(chunk) = self.inner().chunk(id) else { return Ok(None) };
+        self.retire(&chunk).await?;
         self.inner().step(id, |state| state.replica.abandon(transaction)).await.map(Some)
     }
 
     /// Whether an older release may have written the stage, which could drop a holder without passing on its decision.
     #[must_use]
     pub fn is_old_stage(&self, chunk: ChunkId, transaction: TransactionId) -> bool {
-        self.inner().old_stages.borrow().contains(&(chunk, transaction))
+        self.inner().stages.old.contains(&(chunk, transaction))
     }
 
     /// All rows that an undecided transaction has in the chunk.
@@ -92,7 +122,7 @@ impl<D: Disk> Shard<D> {
             let state = chunk.state.borrow();
             Scan {
                 chunk: id,
-                epoch: state.replica.state().epoch,
+                epoch: state.replica.epoch(),
                 // Below every commit timestamp, so that only the transaction's own rows are seen.
                 snapshot: Ts(0),
                 columns: (0..state.schema.columns.len()).collect(),
@@ -115,19 +145,8 @@ impl<D: Disk> Shard<D> {
     #[must_use]
     pub fn recall(&self, transaction: TransactionId) -> Option<Decision> {
         let inner = self.inner();
-        let told = inner.past_outcomes.get(&transaction).copied();
-        let told = told.map(|commit| commit.map_or(Decision::Aborted, Decision::Committed));
-        told.or_else(|| {
-            inner.chunks.borrow().values().find_map(|chunk| chunk.state.borrow().replica.known_end(transaction))
-        })
+        let logged = |chunk: &Rc<Chunk<D>>| Some(chunk.state.borrow().replica.state().ended.get(&transaction)?.commit);
+        let past = inner.stages.past_outcomes.get(&transaction).copied();
+        past.or_else(|| inner.chunks.borrow().values().find_map(logged)).map(Decision::from)
     }
-}
-
-fn verdicts<D: Disk>(chunk: &Rc<Chunk<D>>) -> Vec<Verdict> {
-    let state = chunk.state.borrow();
-    let verdict = |(transaction, commit, participants): (_, _, &[ChunkId])| {
-        let participants = participants.iter().copied().filter(|other| *other != chunk.id).collect();
-        Verdict { transaction, commit, participants }
-    };
-    state.replica.decisions().map(verdict).collect()
 }

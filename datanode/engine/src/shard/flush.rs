@@ -2,6 +2,7 @@
 //! log files can be released. Flushes run beside appends in a queue of few shares. Rows stay readable in memory until
 //! the manifest is switched.
 
+use std::cell::Cell;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -9,23 +10,23 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use arrow::array::RecordBatch;
-use futures::future::{Either, select};
-use futures::{StreamExt, pin_mut, stream};
+use futures::{StreamExt, stream};
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, SegmentId, TableId, TransactionId};
 use tracing::debug;
 
 use super::Inner;
-use super::chunk::{Chunk, ChunkState, LiveSegment};
+use super::chunk::{Chunk, ChunkState};
+use super::live_segment::LiveSegment;
 use crate::deletion::Deletions;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout;
-use crate::manifest::{self, ManifestOwner, ManifestV3, RunV1, SegmentV2};
+use crate::manifest::{self, ManifestV3, RunV1, SegmentV2};
 use crate::memtable::Contents;
 use crate::memtable::sort::{Unsorted, sorted};
 use crate::order::RowOrder;
-use crate::pace::{breathe, executor};
+use crate::pace::{Signal, breathe, executor, wait_at_most};
 use crate::scan::SortKey;
 use crate::segment::{self, SegmentLimits, SegmentRows, SegmentSpec, SegmentSummary};
 use crate::visibility::Outcome;
@@ -44,6 +45,17 @@ const FLUSHES_MAX: usize = 8;
 const PICKED_PART: usize = 64;
 /// Several chunks are flushed at once only if their rows take at most 1 / 8 of the memory for rows.
 const SMALL_PART: u64 = 8;
+
+#[derive(Default)]
+pub struct Flushes {
+    pub wanted: Signal,
+    /// Whether the flush loop sleeps without a timer until the next write.
+    is_asleep: Cell<bool>,
+    /// Whether no record arrived since the last tick.
+    is_quiet: Cell<bool>,
+    /// Number of flushes and removals since log files were last released.
+    unreleased: Cell<usize>,
+}
 
 /// Input of a flush: the chunk as of one position of its log.
 struct Capture<F: crate::disk::DiskFile> {
@@ -67,8 +79,8 @@ struct Part {
 impl<D: Disk> Inner<D> {
     /// Flushes the chunks that are due: one large chunk at a time, or several small ones.
     pub async fn flush_loop(self: Rc<Self>) {
-        while !self.is_closing.get() && self.fatal.borrow().is_none() {
-            let wanted = self.flush_wanted.next();
+        while self.life.is_running() {
+            let wanted = self.flushes.wanted.next();
             if self.is_read_only() {
                 self.look_for_space().await;
             }
@@ -87,7 +99,7 @@ impl<D: Disk> Inner<D> {
                 if let Err(error) = self.release_log().await {
                     self.note_background(error, "log files that are not needed stay");
                 }
-                self.is_asleep.set(true);
+                self.flushes.is_asleep.set(true);
                 wanted.await;
             } else {
                 wait_at_most(wanted, TICK).await;
@@ -97,16 +109,16 @@ impl<D: Disk> Inner<D> {
 
     /// Whether only a write can bring new work, so that no timer is needed.
     fn is_idle(&self) -> bool {
-        self.is_marked.get()
+        self.commits.is_marked.get()
             && !self.is_read_only()
             && self.chunks.borrow().values().all(|chunk| chunk.state.borrow().is_at_rest())
     }
 
     /// Requests a mark in the log after a tick without writes. Each mark costs a sync, so there are no more of them.
     fn mark_if_quiet(&self) {
-        if !self.is_marked.get() && self.is_quiet.replace(true) {
-            self.mark_wanted.set(true);
-            self.queue_filled.raise();
+        if !self.commits.is_marked.get() && self.flushes.is_quiet.replace(true) {
+            self.commits.mark_wanted.set(true);
+            self.commits.filled.raise();
         }
     }
 
@@ -114,7 +126,7 @@ impl<D: Disk> Inner<D> {
     async fn flush_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> bool {
         self.let_compaction_catch_up(chunk).await;
         let flushed = self.flush_chunk(chunk).await;
-        self.memory_freed.raise();
+        self.memory.freed.raise();
         match flushed {
             Ok(()) => true,
             Err(error) => {
@@ -131,8 +143,8 @@ impl<D: Disk> Inner<D> {
         let now = executor::now();
         let waited_since = self.memory_awaited_since().unwrap_or(now);
         let deadline = (now + OVERLAP_WAIT).min(waited_since + self.options.memory_wait / 2);
-        while self.is_compaction_behind(chunk) && !self.is_closing.get() {
-            let rewritten = self.rewritten.next();
+        while self.is_compaction_behind(chunk) && self.life.is_running() {
+            let rewritten = self.rewrites.finished.next();
             let left = deadline.saturating_duration_since(executor::now());
             if left.is_zero() || !wait_at_most(rewritten, left).await {
                 return;
@@ -142,15 +154,15 @@ impl<D: Disk> Inner<D> {
 
     /// Wakes the flush loop when something is due.
     pub fn flush_if_due(&self) {
-        self.is_quiet.set(false);
-        let was_asleep = self.is_asleep.replace(false);
+        self.flushes.is_quiet.set(false);
+        let was_asleep = self.flushes.is_asleep.replace(false);
         if was_asleep || self.memory_bytes() > self.options.memtable_bytes_max / 2 || self.is_staged_due() {
-            self.flush_wanted.raise();
+            self.flushes.wanted.raise();
         }
     }
 
     fn is_staged_due(&self) -> bool {
-        self.staged_bytes.get() > self.options.staged_bytes_max
+        self.memory.staged_bytes.get() > self.options.staged_bytes_max
     }
 
     /// The chunks to flush next, if any is due: the one that helps most, and small ones after it.
@@ -185,17 +197,19 @@ impl<D: Disk> Inner<D> {
             return by(&|state| state.memtable.staged_bytes() as u64);
         }
         if self.wal.bytes() > self.options.wal_bytes_max {
-            return by(&|state| state.oldest_pin().map_or(0, |pin| u64::MAX - pin));
+            return by(&|state| state.pins.flushing.or(state.pins.unflushed).map_or(0, |pin| u64::MAX - pin));
         }
         let over = |since: Option<Instant>, wait: Duration| {
             let over = since.and_then(|since| (now - since).checked_sub(wait));
             over.map_or(0, |over| over.as_nanos() as u64)
         };
         let settle_after = SETTLE_AFTER.min(self.options.flush_age);
-        by(&|state| over(state.oldest_row, self.options.flush_age).max(over(state.decided_since, settle_after)))
+        by(&|state| {
+            over(state.timers.oldest_row, self.options.flush_age).max(over(state.timers.decided_since, settle_after))
+        })
     }
 
-    /// Writes the chunk's synced rows into segments and its state into a new manifest.
+    /// Writes the chunk's acknowledged rows into segments and its state into a new manifest.
     pub async fn flush_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<(), EngineError> {
         let _flushing = chunk.flushing.lock().await;
         let Some(mut capture) = self.capture(chunk) else { return Ok(()) };
@@ -204,7 +218,7 @@ impl<D: Disk> Inner<D> {
         match self.write_capture(chunk, capture).await {
             Ok(fresh) => self.switch(chunk, fresh),
             Err(error) => {
-                self.counting(chunk, |state| state.put_back(garbage));
+                self.drive(chunk, |state| state.put_back(garbage));
                 self.note_space(&error);
                 return Err(error);
             }
@@ -213,22 +227,22 @@ impl<D: Disk> Inner<D> {
         garbage.iter().for_each(|segment| segment.leave(&chunk.leftovers));
         drop(garbage);
         self.remove_leftovers(chunk).await?;
-        self.compaction_wanted.note_compaction(chunk.id, true);
-        self.compaction_wanted.raise();
+        self.rewrites.due.note_compaction(chunk.id, true);
+        self.rewrites.due.raise();
         self.release_log_in_turn().await
     }
 
     fn capture(&self, chunk: &Rc<Chunk<D>>) -> Option<Capture<D::File>> {
         self.counting(chunk, |state| {
-            if !state.is_durable || state.is_removing || (state.memtable.is_empty() && state.pins.is_empty()) {
+            if chunk.is_removed() || (state.memtable.is_empty() && state.pins.unflushed.is_none()) {
                 return None;
             }
             let frozen = state.memtable.freeze();
             let contents = Rc::clone(&frozen.contents);
             state.frozen = Some(frozen);
-            state.oldest_row = None;
-            state.decided_since = None;
-            state.pins_flushing = std::mem::take(&mut state.pins);
+            state.timers.oldest_row = None;
+            state.timers.decided_since = None;
+            state.pins.flushing = state.pins.unflushed.take();
             let is_decided = |segment: &&Rc<LiveSegment<D::File>>| segment.commit.get().is_some();
             Some(Capture {
                 settled: state.segments.iter().filter(is_decided).cloned().collect(),
@@ -237,7 +251,7 @@ impl<D: Disk> Inner<D> {
                 schema: Arc::clone(&state.schema),
                 sort: state.sort.clone(),
                 table: state.table,
-                garbage: std::mem::take(&mut state.garbage),
+                garbage: std::mem::take(&mut state.files.garbage),
             })
         })
     }
@@ -284,6 +298,12 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
+    /// The manifest on disk, which lacks the records since the last flush. The caller has locked the chunk's `flushing`.
+    pub async fn load_manifest(&self, chunk: &Chunk<D>) -> Result<ManifestV3, EngineError> {
+        let loaded = manifest::load(&self.disk, &chunk.directory, self.options.owner_of(chunk.id)).await?;
+        loaded.ok_or_else(|| EngineError::corruption(&chunk.directory, 0, "the manifest is missing"))
+    }
+
     /// Replaces the chunk's manifest; `fresh` are the segments that only the new one names. The caller has locked the
     /// chunk's `flushing`.
     pub async fn store_manifest(
@@ -292,15 +312,16 @@ impl<D: Disk> Inner<D> {
         manifest: &mut ManifestV3,
         fresh: &[SegmentV2],
     ) -> Result<(), EngineError> {
-        manifest.segment_next = chunk.state.borrow().segment_next.0;
-        let owner = ManifestOwner { cluster: self.options.cluster, node: self.options.node, chunk: chunk.id };
+        manifest.segment_next = chunk.state.borrow().files.segment_next.0;
+        manifest.state.horizon = chunk.state.borrow().replica.state().horizon.0;
+        let owner = self.options.owner_of(chunk.id);
         let stored = manifest::store(&self.disk, &chunk.directory, owner, manifest).await;
         if stored.as_ref().is_err_and(EngineError::is_disk_full) {
             // The old manifest surely remains, since a write runs out of space before the rename. After any other error
             // the new manifest may be in place, so its segments must stay.
             self.discard(chunk, fresh.iter().map(SegmentV2::id)).await;
         }
-        chunk.has_manifest.set(chunk.has_manifest.get() || stored.is_ok());
+        chunk.state.borrow_mut().files.has_manifest |= stored.is_ok();
         stored
     }
 
@@ -338,17 +359,17 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Replaces the flushed rows by the new segments, for readers that come from now on. The manifest is durable.
-    fn switch(&self, chunk: &Chunk<D>, fresh: Vec<SegmentV2>) {
-        self.counting(chunk, |state| {
+    fn switch(&self, chunk: &Rc<Chunk<D>>, fresh: Vec<SegmentV2>) {
+        self.drive(chunk, |state| {
             let frozen = state.frozen.take();
             for stored in fresh {
                 let live = Rc::new(LiveSegment::new(stored));
                 let outcome = live.run.zip(frozen.as_ref()).map(|((of, _), frozen)| frozen.outcome(of));
                 if outcome.is_some_and(|outcome| outcome != Outcome::Undecided) {
-                    state.note_decided();
+                    state.timers.note_decided();
                 }
                 match outcome {
-                    Some(Outcome::Aborted) => state.garbage.push(live),
+                    Some(Outcome::Aborted) => state.files.garbage.push(live),
                     Some(Outcome::Committed(commit)) => {
                         live.commit.set(Some(commit));
                         state.segments.push(live);
@@ -356,9 +377,9 @@ impl<D: Disk> Inner<D> {
                     Some(Outcome::Undecided) | None => state.segments.push(live),
                 }
             }
-            state.pins_flushing.clear();
+            state.pins.flushing = None;
         });
-        self.memory_freed.raise();
+        self.memory.freed.raise();
     }
 
     /// Deletes files that no manifest names and no reader uses. The caller has locked the chunk's `flushing`.
@@ -372,8 +393,8 @@ impl<D: Disk> Inner<D> {
     /// Like [`Self::release_log`], but does nothing in most calls when there are many chunks: each release looks at
     /// all.
     pub async fn release_log_in_turn(&self) -> Result<(), EngineError> {
-        let calls = self.unreleased.get() + 1;
-        self.unreleased.set(calls);
+        let calls = self.flushes.unreleased.get() + 1;
+        self.flushes.unreleased.set(calls);
         if calls * PICKED_PART < self.chunks.borrow().len() {
             return Ok(());
         }
@@ -382,12 +403,12 @@ impl<D: Disk> Inner<D> {
 
     /// Releases log files whose records are all covered by manifests.
     pub async fn release_log(&self) -> Result<(), EngineError> {
-        self.unreleased.set(0);
+        self.flushes.unreleased.set(0);
         let oldest = {
             let chunks = self.chunks.borrow();
-            let removed = self.removed_pins.borrow();
-            let pins = chunks.values().filter_map(|chunk| chunk.state.borrow().oldest_pin());
-            pins.chain(removed.values().filter_map(|pins| pins.first().copied())).min()
+            let removed = self.removals.pins.borrow();
+            let pins = chunks.values().filter_map(|chunk| chunk.state.borrow().pins.oldest());
+            pins.chain(removed.values().copied()).min()
         };
         self.wal.release_before(oldest.unwrap_or(u64::MAX)).await
     }
@@ -398,16 +419,15 @@ impl<D: Disk> ChunkState<D> {
     fn put_back(&mut self, garbage: Vec<Rc<LiveSegment<D::File>>>) {
         if let Some(frozen) = self.frozen.take() {
             if frozen.rows() > 0 {
-                self.oldest_row = Some(executor::now());
+                self.timers.oldest_row = Some(executor::now());
             }
-            let all = self.deletions.iter().map(|(_, deletion)| Rc::clone(deletion)).collect();
+            let all = self.deletions().cloned().collect();
             let deletions = Deletions { seen: all, schema: &self.schema, time: self.sort.time };
             self.memtable.restore(frozen, &deletions).expect("rows that could be staged can be read");
         }
-        let pins = std::mem::take(&mut self.pins_flushing);
-        self.pins.extend(pins);
-        self.garbage.extend(garbage);
-        self.note_decided();
+        self.pins.unflushed = self.pins.flushing.take().or(self.pins.unflushed);
+        self.files.garbage.extend(garbage);
+        self.timers.note_decided();
     }
 }
 
@@ -446,11 +466,4 @@ pub fn stored(summary: &SegmentSummary, order: &RowOrder) -> SegmentV2 {
         order: order.into(),
         is_compressed: false,
     }
-}
-
-/// Waits for the signal, but no longer than `wait`. True when the signal came.
-pub async fn wait_at_most(signal: impl Future<Output = ()>, wait: Duration) -> bool {
-    let timer = executor::sleep(wait);
-    pin_mut!(signal, timer);
-    matches!(select(signal, timer).await, Either::Left(_))
 }

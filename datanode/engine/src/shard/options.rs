@@ -1,21 +1,18 @@
 //! Options of a shard, and the requests and answers of its chunks.
 
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{
-    ChunkId, ClusterId, CommandId, Epoch, NodeId, SchemaVersion, ShardId, TableId, TransactionId, Ts,
-};
+use meridian_proto::{ChunkId, ClusterId, NodeId, ShardId, TableId, Ts};
 
 use super::pick::CompactionLimits;
-use crate::deletion::DeletedRows;
-use crate::replica::WriteMode;
+use crate::manifest::ManifestOwner;
+use crate::record::SpecBody;
+use crate::replica::ReplicaLimits;
 use crate::scan::SortKey;
 use crate::segment::PageCacheFigures;
-use crate::settled::Settled;
 use crate::wal::Cut;
 
 /// Default size of the page cache. It holds 40 million rows of the TSBS shape with whole numbers (3.2 bytes each),
@@ -47,6 +44,7 @@ pub struct ShardOptions {
     /// Memory of compaction and compression.
     pub rewrite_bytes_max: usize,
     pub compaction: CompactionLimits,
+    pub replication: ReplicaLimits,
     /// Memory of decoded row groups of all scans together.
     pub scan_bytes_max: usize,
     /// Memory of the cache for pages read from segments.
@@ -77,6 +75,7 @@ impl ShardOptions {
             // written.
             rewrite_bytes_max: 256 << 20,
             compaction: CompactionLimits::default(),
+            replication: ReplicaLimits::default(),
             // Twenty row groups of 13 MiB.
             scan_bytes_max: 256 << 20,
             page_cache_bytes_max: PAGE_CACHE_BYTES_MAX_DEFAULT,
@@ -85,38 +84,28 @@ impl ShardOptions {
             open_files_max: 1024,
         }
     }
+
+    pub(super) fn owner_of(&self, chunk: ChunkId) -> ManifestOwner {
+        ManifestOwner { cluster: self.cluster, node: self.node, chunk }
+    }
 }
 
-/// A chunk as the catalog describes it to its primary.
+/// A chunk as the catalog describes it to a replica.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ChunkSpec {
     pub chunk: ChunkId,
     pub table: TableId,
-    pub epoch: Epoch,
+    pub replicas: ReplicaSet,
     pub schema: TableSchema,
     pub sort: SortKey,
     /// Value from the oracle, asked for after the node learned of the epoch (R3).
     pub max_read: Ts,
 }
 
-/// A batch of rows of one chunk.
-#[derive(Clone, Debug)]
-pub struct Write {
-    pub chunk: ChunkId,
-    pub epoch: Epoch,
-    pub transaction: TransactionId,
-    /// Settled transactions of the producer, whose dedupe entries can be forgotten.
-    pub settled: Settled,
-    /// Number of this piece within (transaction, chunk), from 0.
-    pub piece: u32,
-    pub command: CommandId,
-    pub snapshot: Ts,
-    pub schema_version: SchemaVersion,
-    pub mode: WriteMode,
-    /// Rows in the form of `meridian_proto::rows`; the log contains them unchanged.
-    pub rows: Bytes,
-    /// Rows to delete before the new ones are added.
-    pub deleted: Option<Arc<DeletedRows>>,
+impl ChunkSpec {
+    pub(super) fn body(&self) -> SpecBody {
+        SpecBody { table: self.table, schema: self.schema.clone(), sort: self.sort.clone() }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::rc::Rc;
 
 use meridian_proto::schema::TableSchema;
 
-use super::chunk::LiveSegment;
+use super::live_segment::LiveSegment;
 use crate::disk::Disk;
 use crate::leaf::{LeafCache, RowGroupScan};
 use crate::scan::Bound;

@@ -6,50 +6,46 @@ use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ChunkId, Refusal};
+use meridian_proto::{ChunkId, Lsn, Refusal};
 use tracing::info;
 
-use super::chunk::{Chunk, ChunkState, LiveSegment};
+use super::chunk::{Chunk, ChunkState};
+use super::live_segment::LiveSegment;
 use super::rewrite::{CompressionChange, Rewrite};
 use super::{Inner, Shard};
 use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::manifest::{self, DeletionV3, ManifestOwner};
-use crate::pace::executor;
 
 impl<D: Disk> Shard<D> {
     /// Removes all deleted rows of a chunk now.
     pub async fn purge(&self, chunk: ChunkId) -> Result<(), Refusal> {
         let (inner, chunk) = (Rc::clone(self.inner()), self.inner().chunk(chunk)?);
-        let purged = self.in_background(async move { inner.purge_chunk(&chunk, u64::MAX).await }).await;
+        let purged = self.in_background(async move { inner.purge_chunk(&chunk, Lsn(u64::MAX)).await }).await;
         purged.map_err(|error| self.inner().fail_if_unsynced(error).into())
     }
 }
 
 impl<D: Disk> Inner<D> {
-    /// Removes the rows of decided deletions with numbers up to `upto`.
-    pub async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, upto: u64) -> Result<(), EngineError> {
-        let _turn = self.rewrite_turn.lock().await;
+    /// Removes the rows of decided deletions up to this LSN.
+    pub async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, upto: Lsn) -> Result<(), EngineError> {
+        let _turn = self.rewrites.turn.lock().await;
         let _rewriting = chunk.rewriting.lock().await;
-        // The second flush records runs that were decided during the first one: a rewrite takes only segments that the
-        // manifest knows to be committed.
+        // Chosen before the flush, so that all rows that they hit are in segments that the manifest knows as committed.
+        let (lsns, due): (Vec<Lsn>, Vec<_>) = chunk.state.borrow().decided_deletions(upto).cloned().unzip();
+        let Some(newest) = due.iter().filter_map(|deletion| deletion.commit()).max() else { return Ok(()) };
         self.flush_chunk(chunk).await?;
-        self.flush_chunk(chunk).await?;
-        let (due, segments) = {
-            let mut state = chunk.state.borrow_mut();
-            let due = state.decided_deletions(upto);
-            let Some(newest) = due.iter().filter_map(|deletion| deletion.commit()).max() else { return Ok(()) };
-            // A reader with an older snapshot would miss the removed rows.
-            state.history_upto = state.history_upto.max(newest);
-            let segments: Vec<_> = state.segments.iter().filter(|of| of.is_settled.get()).cloned().collect();
-            (Rc::<[_]>::from(due), segments)
-        };
+        // A reader with an older snapshot would miss the removed rows.
+        chunk.state.borrow_mut().replica.raise_horizon(newest);
+        let segments: Vec<_> = chunk.state.borrow().segments.iter().filter(|of| of.is_settled.get()).cloned().collect();
+        let due = Rc::<[_]>::from(due);
         let mut rows = 0;
         for segment in segments {
             rows += self.purge_segment(chunk, segment, &due).await?;
         }
-        self.forget_deletions(chunk, &due).await?;
+        let is_purged = |lsn: Lsn| lsns.binary_search(&lsn).is_ok();
+        self.edit_manifest(chunk, |manifest| manifest.state.deletions.retain(|of| !is_purged(Lsn(of.lsn)))).await?;
+        self.drive(chunk, |state| state.replica.forget_deletions(is_purged));
         info!(chunk = %chunk.id, rows, "removed deleted rows");
         Ok(())
     }
@@ -64,7 +60,7 @@ impl<D: Disk> Inner<D> {
             let state = chunk.state.borrow();
             (Rc::new(TableSchema::clone(&state.schema)), state.chunk_deletions())
         };
-        let reader = segment.reader(&self.disk, chunk, self.options.cluster, &self.opened).await?;
+        let reader = segment.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
         segment.find_hits(&reader, &schema, &deletions).await?;
         drop(reader);
         let rows = segment.hits.of(due).values().map(Vec::len).sum();
@@ -83,42 +79,25 @@ impl<D: Disk> Inner<D> {
         Ok(rows)
     }
 
-    /// Removes the deletions from the manifest and from memory: no row that they hit is left.
-    async fn forget_deletions(&self, chunk: &Rc<Chunk<D>>, due: &[Rc<Deletion>]) -> Result<(), EngineError> {
-        let _flushing = chunk.flushing.lock().await;
-        if chunk.is_leaving.get() {
-            return Err(EngineError::Interrupted("the chunk is removed"));
-        }
-        let owner = ManifestOwner { cluster: self.options.cluster, node: self.options.node, chunk: chunk.id };
-        if let Some(mut manifest) = manifest::load(&self.disk, &chunk.directory, owner).await? {
-            let stored: Vec<DeletionV3> = due.iter().map(|deletion| deletion.as_ref().into()).collect();
-            manifest.deletions.retain(|deletion| !stored.contains(deletion));
-            manifest.history_upto = chunk.state.borrow().history_upto.0;
-            self.store_manifest(chunk, &mut manifest, &[]).await?;
-        }
-        let mut state = chunk.state.borrow_mut();
-        state.deletions.retain(|(_, deletion)| !due.iter().any(|of| Rc::ptr_eq(of, deletion)));
-        Ok(())
-    }
-
-    /// The next chunk whose deleted rows were kept for long enough, with the number of the last deletion to purge.
+    /// The next chunk whose deleted rows were kept for long enough, with the LSN of the last deletion to purge.
     /// Otherwise the time until the next look, if any chunk has deletions.
-    pub fn next_purge(&self, now: Instant) -> Result<(Rc<Chunk<D>>, u64), Option<Duration>> {
+    pub fn next_purge(&self, now: Instant) -> Result<(Rc<Chunk<D>>, Lsn), Option<Duration>> {
         let (mut wait, mut due) = (None::<Duration>, None);
         let chunks = self.chunks.borrow();
-        self.compaction_wanted.retain_deletions(|id| {
+        self.rewrites.due.retain_deletions(|id| {
             let Some(chunk) = chunks.get(id) else { return false };
             let mut state = chunk.state.borrow_mut();
-            let Some((newest, _)) = state.deletions.last() else {
-                state.purge_mark = None;
+            let Some((newest, _)) = state.replica.state().deletions.last() else {
+                state.timers.purge_mark = None;
                 return false;
             };
             let newest = *newest;
-            let (since, upto) = *state.purge_mark.get_or_insert((now, newest));
+            let (since, upto) = *state.timers.purge_mark.get_or_insert((now, newest));
             let left = self.options.history.saturating_sub(now - since);
-            let is_possible = !chunk.is_leaving.get() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
-            if due.is_none() && left.is_zero() && is_possible && !state.decided_deletions(upto).is_empty() {
-                state.purge_mark = None;
+            let (left, upto) = if state.awaits_purge() { (Duration::ZERO, newest) } else { (left, upto) };
+            let is_possible = !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
+            if due.is_none() && left.is_zero() && is_possible && state.decided_deletions(upto).next().is_some() {
+                state.timers.purge_mark = None;
                 due = Some((Rc::clone(chunk), upto));
                 return true;
             }
@@ -130,13 +109,9 @@ impl<D: Disk> Inner<D> {
     }
 
     /// Purges a chunk for the compaction loop. After a failure the chunk is retried later.
-    pub async fn purge_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, upto: u64) {
-        if let Err(error) = self.purge_chunk(chunk, upto).await {
-            chunk.rewrite_after.set(Some(executor::now() + super::compact::RETRY_AFTER));
-            if !matches!(error, EngineError::Interrupted(_)) {
-                self.note_background(error, "deleted rows were not removed; it will be tried again");
-            }
-        }
+    pub async fn purge_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, upto: Lsn) {
+        let purged = self.purge_chunk(chunk, upto).await;
+        self.note_rewrite(chunk, purged, "deleted rows were not removed; it will be tried again");
     }
 }
 
@@ -145,11 +120,11 @@ impl<D: Disk> ChunkState<D> {
     /// purged before a column is dropped. Deleted rows may have NULLs, so they must be purged before a column refuses
     /// NULL.
     pub fn is_prepared_for(&self, schema: &TableSchema) -> bool {
-        self.deletions.is_empty() || !self.schema.is_narrowed_by(schema)
+        self.decided_deletions(Lsn(u64::MAX)).next().is_none() || !self.schema.is_narrowed_by(schema)
     }
 
-    fn decided_deletions(&self, upto: u64) -> Vec<Rc<Deletion>> {
-        let is_due = |(number, deletion): &&(u64, Rc<Deletion>)| *number <= upto && deletion.commit().is_some();
-        self.deletions.iter().filter(is_due).map(|(_, deletion)| Rc::clone(deletion)).collect()
+    fn decided_deletions(&self, upto: Lsn) -> impl Iterator<Item = &(Lsn, Rc<Deletion>)> {
+        let all = self.replica.state().deletions.iter();
+        all.filter(move |(lsn, deletion)| *lsn <= upto && deletion.commit().is_some())
     }
 }

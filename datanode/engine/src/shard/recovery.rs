@@ -12,15 +12,17 @@
 //! | G | a segment that the manifest names is missing | no | damage |
 //! | H | manifests, but no log | no | damage |
 //! | I | a chunk that had a manifest, as the log says, and has neither that nor a logged removal | no | damage |
+//! | J | records from before the arrival that the manifest names | | skipped: they are of a former replica |
+//! | K | the beginning of an arrival, and no manifest | while a copy was received | the folder is deleted |
+//! | L | a gap in a chunk's records that no later cut voids | no | damage |
+//!
+//! Records that the log does not know to be acknowledged stay pending, until a primary keeps or cuts them (R8).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use std::rc::Rc;
-use std::sync::Arc;
 
-use arrow::array::RecordBatch;
 use meridian_proto::ids::SegmentId;
-use meridian_proto::rows::decode_rows;
 use meridian_proto::{ChunkId, TransactionId, Ts};
 
 use super::chunk::{Chunk, ChunkState};
@@ -29,17 +31,18 @@ use super::options::{RecoveryReport, ShardOptions};
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout::{self, MANIFEST_NAME, TEMPORARY_SUFFIX};
-use crate::manifest::{self, ManifestOwner};
-use crate::memtable;
-use crate::record::{Body, RowsBody};
+use crate::manifest;
+use crate::record::{Body, Local, LogRecord};
 use crate::segment::SegmentReader;
-use crate::wal::{Owner, Wal, WalEntry, WalOptions, WalReport};
+use crate::wal::{Owner, Wal, WalOptions, WalPosition, WalReport};
 
 pub(super) struct Recovered<D: Disk> {
     pub wal: Wal<D>,
     pub chunks: BTreeMap<ChunkId, Rc<Chunk<D>>>,
     pub report: RecoveryReport,
     pub past: Past,
+    /// Chunks whose removal is in the log.
+    pub removed: BTreeSet<ChunkId>,
 }
 
 /// Facts from the log about transactions that an older release may have left without a chunk that decides them.
@@ -80,13 +83,17 @@ pub(super) async fn recover<D: Disk>(
         owner: Owner { cluster: options.cluster, node: options.node, shard: options.shard },
         file_bytes: options.wal_file_bytes as u64,
     };
-    let directory = &options.directory;
     let (wal, found) =
-        Wal::open(disk, &wal_options, |sequence, entry| recovery.replay(directory, sequence, entry)).await?;
+        Wal::open(disk, &wal_options, |position, record| recovery.replay(options, position, &record)).await?;
     if let Some((chunk, position)) = recovery.unknown.first_key_value() {
         // Row D.
         let path = wal_options.directory.join(layout::wal_name(*position));
         return Err(EngineError::corruption(&path, 0, format!("records of chunk {chunk}, which nothing describes")));
+    }
+    for chunk in recovery.chunks.values() {
+        // Row L.
+        let replayed = chunk.state.borrow().replica.finish_replay();
+        replayed.map_err(|reason| EngineError::corruption(&wal_options.directory, 0, reason))?;
     }
     for folder in folders {
         sweep(disk, &chunks_directory, folder, &recovery).await?;
@@ -94,7 +101,7 @@ pub(super) async fn recover<D: Disk>(
     refuse_lost_chunks(&chunks_directory, &found.listed, &recovery)?;
     let past = Past { is_old: found.is_old, outcomes: std::mem::take(&mut recovery.outcomes) };
     let report = recovery.report(found);
-    Ok(Recovered { wal, chunks: recovery.chunks, report, past })
+    Ok(Recovered { wal, chunks: recovery.chunks, report, past, removed: recovery.removed })
 }
 
 /// Row A. Returns the numbers of all chunk folders.
@@ -109,7 +116,7 @@ async fn load_manifests<D: Disk>(
         let Some(chunk) = name.parse().ok().map(ChunkId) else { continue };
         folders.push(chunk);
         let directory = chunks_directory.join(name);
-        let owner = ManifestOwner { cluster: options.cluster, node: options.node, chunk };
+        let owner = options.owner_of(chunk);
         // Synced first, so that the manifest that is read here is the one that survives a power cut.
         disk.sync_directory(&directory).await?;
         if let Some(manifest) = manifest::load(disk, &directory, owner).await? {
@@ -117,12 +124,9 @@ async fn load_manifests<D: Disk>(
             if let Some(newest) = manifest.segments.iter().map(|segment| segment.segment).max() {
                 SegmentReader::refuse_newer(disk, &directory, SegmentId(newest)).await?;
             }
-            let state = ChunkState::restore(chunk, &manifest).ok_or_else(|| {
-                EngineError::corruption(&directory.join(MANIFEST_NAME), 0, "a column has an unknown type")
-            })?;
-            let restored = Chunk::new(chunk, directory, state, &recovery.due);
-            restored.has_manifest.set(true);
-            recovery.chunks.insert(chunk, restored);
+            let state = ChunkState::restore(chunk, options, &manifest)
+                .map_err(|reason| EngineError::corruption(&directory.join(MANIFEST_NAME), 0, reason))?;
+            recovery.chunks.insert(chunk, Chunk::new(chunk, options, state, &recovery.due));
         }
     }
     Ok(folders)
@@ -151,7 +155,8 @@ fn refuse_lost_chunks<D: Disk>(
     listed: &BTreeSet<ChunkId>,
     recovery: &Recovery<D>,
 ) -> Result<(), EngineError> {
-    let has_manifest = |id: &ChunkId| recovery.chunks.get(id).is_some_and(|chunk| chunk.has_manifest.get());
+    let has_manifest =
+        |id: &ChunkId| recovery.chunks.get(id).is_some_and(|chunk| chunk.state.borrow().files.has_manifest);
     let lost = listed.iter().find(|id| !recovery.removed.contains(id) && !has_manifest(id));
     match lost {
         None => Ok(()),
@@ -173,35 +178,45 @@ struct Recovery<D: Disk> {
 }
 
 impl<D: Disk> Recovery<D> {
-    fn replay(&mut self, directory: &Path, sequence: u64, entry: WalEntry) -> Result<(), EngineError> {
-        let id = entry.record.chunk;
-        match &entry.record.body {
-            Body::Removed => {
-                // Row C.
-                if let Some(chunk) = self.chunks.remove(&id) {
-                    let state = chunk.state.borrow();
-                    self.outcomes.extend(state.replica.decisions().map(|(id, commit, _)| (id, commit)));
-                }
-                self.unknown.remove(&id);
-                self.removed.insert(id);
-                return Ok(());
-            }
-            Body::Spec(spec) if entry.record.lsn.0 == 0 && !self.chunks.contains_key(&id) => {
-                // Row B.
-                let state = ChunkState::fresh(id, spec);
-                let chunk = Chunk::new(id, layout::chunk_directory(directory, id), state, &self.due);
-                self.chunks.insert(id, chunk);
-            }
-            _ => {}
-        }
-        let Some(chunk) = self.chunks.get(&id) else {
-            self.unknown.entry(id).or_insert(sequence);
+    fn replay(&mut self, options: &ShardOptions, position: WalPosition, record: &LogRecord) -> Result<(), EngineError> {
+        let id = record.chunk;
+        let Some(chunk) = self.chunks.get(&id).cloned().or_else(|| self.introduce(options, position, record)) else {
             return Ok(());
         };
         let mut state = chunk.state.borrow_mut();
-        state.pins.insert(sequence);
-        self.rows += replay_into(&mut state, &entry).map_err(EngineError::Rows)?;
+        if position < state.files.arrived_at {
+            // Row J.
+            return Ok(());
+        }
+        if record.body == Body::Local(Local::Removed) {
+            self.outcomes.extend(state.replica.state().decisions.iter().map(|(id, verdict)| (*id, verdict.commit)));
+            self.chunks.remove(&id);
+            self.removed.insert(id);
+            return Ok(());
+        }
+        self.rows += replay_into(&mut state, position.file, record).map_err(EngineError::Rows)?;
         Ok(())
+    }
+
+    /// Takes a record of a chunk that is not known so far. Returns the chunk if the record is its first.
+    fn introduce(&mut self, options: &ShardOptions, position: WalPosition, record: &LogRecord) -> Option<Rc<Chunk<D>>> {
+        let id = record.chunk;
+        let first_file = self.unknown.remove(&id).unwrap_or(position.file);
+        match (&record.body, record.lsn.0) {
+            // Row B.
+            (Body::Spec(spec), 1) | (Body::Local(Local::SpecV1(spec)), 0) => {
+                self.chunks.insert(id, Chunk::new(id, options, ChunkState::fresh(id, options, spec), &self.due));
+            }
+            // Rows C and K.
+            (Body::Local(Local::Removed | Local::Receiving), _) => {
+                self.removed.insert(id);
+            }
+            (Body::Local(Local::Cut), 0) => {}
+            _ => {
+                self.unknown.insert(id, first_file);
+            }
+        }
+        self.chunks.get(&id).cloned()
     }
 
     fn report(&self, found: WalReport) -> RecoveryReport {
@@ -218,40 +233,20 @@ impl<D: Disk> Recovery<D> {
     }
 }
 
-/// Applies one record; returns the number of its rows.
-fn replay_into<D: Disk>(state: &mut ChunkState<D>, entry: &WalEntry) -> Result<u64, String> {
-    let effects = state.replica.replay(&entry.record)?;
-    let Some(effects) = effects else {
-        if let Body::Spec(spec) = &entry.record.body {
+/// Replays one record; returns the number of rows that entered the memtable.
+fn replay_into<D: Disk>(state: &mut ChunkState<D>, file: u64, record: &LogRecord) -> Result<u64, String> {
+    if let Body::Local(Local::SpecV1(spec)) = &record.body {
+        state.pins.unflushed.get_or_insert(file);
+        if spec.schema.version > state.schema.version {
             state.apply_spec(spec).map_err(|error| error.to_string())?;
-            let schema = Arc::clone(&state.schema);
-            state.expect_schema(schema);
         }
-        return Ok(0);
-    };
-    let mut rows = match &entry.record.body {
-        Body::Rows(body) => Some(decode(state, body, entry)?),
-        _ => None,
-    };
-    let row_count = rows.as_ref().map_or(0, |(batch, _)| batch.num_rows() as u64);
-    for effect in effects {
-        state.apply(effect, rows.take()).map_err(|error| error.to_string())?;
     }
-    Ok(row_count)
-}
-
-fn decode<D: Disk>(state: &ChunkState<D>, body: &RowsBody, entry: &WalEntry) -> Result<(RecordBatch, usize), String> {
-    let version = body.schema_version;
-    let schema = state.schemas.get(&version).ok_or_else(|| format!("rows of unknown schema version {version}"))?;
-    let mut batch = decode_rows(&entry.rows, &schema.arrow()).map_err(|error| error.to_string())?;
-    if schema.version != state.schema.version {
-        batch = memtable::to_schema(&batch, schema, &state.schema).map_err(|error| error.to_string())?;
+    if state.replica.replay(record) {
+        state.pins.note_durable(record, file);
+    } else {
+        state.pins.cut(state.replica.appended());
     }
-    if batch.num_rows() as u64 != body.row_count {
-        return Err(format!("{} rows instead of {}", batch.num_rows(), body.row_count));
-    }
-    let bytes = memtable::memory_bytes(entry.rows.len(), batch.num_columns());
-    Ok((batch, bytes))
+    state.apply_ripe()
 }
 
 /// Rows E, F, G: leaves only the files in the folder that its manifest names.
@@ -262,7 +257,7 @@ async fn sweep<D: Disk>(
     recovery: &Recovery<D>,
 ) -> Result<(), EngineError> {
     let directory = chunks_directory.join(id.to_string());
-    if recovery.removed.contains(&id) {
+    if recovery.removed.contains(&id) && !recovery.chunks.contains_key(&id) {
         return remove_folder(disk, chunks_directory, id).await;
     }
     let names = disk.list(&directory).await?;
@@ -275,7 +270,7 @@ async fn sweep<D: Disk>(
     let named: BTreeSet<String> = {
         let state = chunk.state.borrow();
         // Runs that the log has discarded stay until the next manifest no longer names them.
-        let all = state.segments.iter().chain(&state.garbage);
+        let all = state.segments.iter().chain(&state.files.garbage);
         all.map(|segment| layout::segment_name(segment.stored.id())).collect()
     };
     if let Some(missing) = named.iter().find(|name| !names.contains(name)) {

@@ -17,18 +17,19 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{SegmentId, TableId};
+use meridian_proto::{Lsn, SegmentId, TableId};
 
 use super::Inner;
-use super::chunk::{Chunk, LiveSegment};
-use super::flush::{stored, wait_at_most};
+use super::chunk::Chunk;
+use super::flush::stored;
+use super::live_segment::LiveSegment;
 use super::merge::{Cursor, GroupRows, Merge, MergeTarget, Source, gathered};
 use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::manifest::{self, CompressionV2, ManifestOwner, SegmentV2};
+use crate::manifest::{CompressionV2, ManifestV3, SegmentV2};
 use crate::order::{Keys, RowOrder, sorted_rows};
-use crate::pace::breathe;
+use crate::pace::{breathe, wait_at_most};
 use crate::scan::SortKey;
 use crate::segment::{
     self, SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, SegmentSummary,
@@ -55,8 +56,8 @@ pub struct Rewrite<D: Disk> {
 /// Change that a rewrite makes to the chunk's compression settings.
 pub enum CompressionChange {
     Keep,
-    Set(CompressionV2),
-    Clear,
+    /// The settings that the wish at this LSN asks for.
+    Wished(Lsn, Option<CompressionV2>),
 }
 
 impl<D: Disk> Inner<D> {
@@ -100,35 +101,43 @@ impl<D: Disk> Inner<D> {
     ) -> Result<(), EngineError> {
         let chunk = &rewrite.chunk;
         let _flushing = chunk.flushing.lock().await;
-        if chunk.is_leaving.get() {
+        if chunk.is_leaving() {
             self.discard(chunk, fresh.iter().map(SegmentV2::id)).await;
             return Err(EngineError::Interrupted("the chunk is removed"));
         }
-        let owner = ManifestOwner { cluster: self.options.cluster, node: self.options.node, chunk: chunk.id };
-        // The manifest comes from disk, not from memory: memory may contain log records that no flush has written yet.
-        let missing = || EngineError::corruption(&chunk.directory, 0, "the manifest is missing");
-        let mut manifest = manifest::load(&self.disk, &chunk.directory, owner).await?.ok_or_else(missing)?;
+        let mut manifest = self.load_manifest(chunk).await?;
         let inputs: Vec<SegmentId> = rewrite.inputs.iter().map(|input| input.stored.id()).collect();
         if !replace(&mut manifest.segments, &inputs, SegmentV2::id, fresh) {
             return Err(EngineError::corruption(&chunk.directory, 0, "the manifest does not name its segments"));
         }
-        match compression {
-            CompressionChange::Keep => {}
-            CompressionChange::Set(compression) => manifest.compression = Some(compression),
-            CompressionChange::Clear => manifest.compression = None,
+        manifest.bitmaps.retain(|bitmaps| !inputs.contains(&SegmentId(bitmaps.segment)));
+        let mut fulfilled = Lsn(0);
+        if let CompressionChange::Wished(wish, settings) = compression {
+            (fulfilled, manifest.compression) = (wish, settings);
         }
-        let history_upto = chunk.state.borrow().history_upto;
-        manifest.history_upto = history_upto.0;
+        manifest.state.fulfil_wish(fulfilled);
         self.store_manifest(chunk, &mut manifest, fresh).await?;
         {
             let mut state = chunk.state.borrow_mut();
             let live: Vec<_> = fresh.iter().map(|stored| Rc::new(LiveSegment::new(stored.clone()))).collect();
             let replaced = replace(&mut state.segments, &inputs, |segment| segment.stored.id(), &live);
             assert!(replaced, "decided segments leave the list by a rewrite only, and one runs at a time");
-            state.compression = manifest.compression;
+            state.files.compression = manifest.compression;
+            state.replica.fulfil_wish(fulfilled);
         }
         rewrite.inputs.iter().for_each(|input| input.leave(&chunk.leftovers));
         Ok(())
+    }
+
+    /// Changes the manifest on disk, whose position in the log stays as it is.
+    pub async fn edit_manifest(&self, chunk: &Chunk<D>, edit: impl FnOnce(&mut ManifestV3)) -> Result<(), EngineError> {
+        let _flushing = chunk.flushing.lock().await;
+        if chunk.is_leaving() {
+            return Err(EngineError::Interrupted("the chunk is removed"));
+        }
+        let mut manifest = self.load_manifest(chunk).await?;
+        edit(&mut manifest);
+        self.store_manifest(chunk, &mut manifest, &[]).await
     }
 
     /// Releases the inputs, whose files are deleted now or after their last reader.
@@ -143,14 +152,14 @@ impl<D: Disk> Inner<D> {
     /// ends.
     async fn give_way(&self, chunk: &Chunk<D>) -> Result<(), EngineError> {
         breathe().await;
-        if chunk.is_leaving.get() {
+        if chunk.is_leaving() {
             return Err(EngineError::Interrupted("the chunk is removed"));
         }
-        if self.is_closing.get() || self.fatal.borrow().is_some() {
+        if !self.life.is_running() {
             return Err(EngineError::Interrupted("the shard closes"));
         }
         if self.is_memory_short() {
-            wait_at_most(self.memory_freed.next(), STAND_BACK).await;
+            wait_at_most(self.memory.freed.next(), STAND_BACK).await;
         }
         Ok(())
     }
@@ -186,13 +195,13 @@ impl<'a, D: Disk> Work<'a, D> {
         let keys = Keys::new(&rewrite.order, &schema).map_err(|error| EngineError::Rows(error.to_string()))?;
         // From now on older snapshots are refused, since they could not tell the row versions apart any more. Deletions
         // find their rows by commit timestamps, so the timestamps that they need are kept.
-        let deleted = state.deletions.iter().map(|(_, deletion)| deletion.snapshot).min();
-        let horizon = deleted.map_or(inner.horizon.get(), |seen| seen.min(inner.horizon.get()));
-        state.history_upto = state.history_upto.max(horizon);
+        let deleted = state.deletions().map(|deletion| deletion.snapshot).min();
+        let horizon = deleted.map_or(inner.rewrites.horizon.get(), |seen| seen.min(inner.rewrites.horizon.get()));
+        state.replica.raise_horizon(horizon);
         Ok(Self {
             inner,
             chunk: &rewrite.chunk,
-            target: MergeTarget { schema, keys, history_upto: state.history_upto },
+            target: MergeTarget { schema, keys, history_upto: state.replica.state().horizon },
             table: state.table,
             sort: SortKey { segment_by: rewrite.order.segment_by.clone(), time: state.sort.time },
             begun: RefCell::default(),
@@ -203,7 +212,7 @@ impl<'a, D: Disk> Work<'a, D> {
         let mut sources = VecDeque::new();
         for input in &rewrite.inputs {
             let inner = self.inner;
-            let reader = input.reader(&inner.disk, self.chunk, inner.options.cluster, &inner.opened).await?;
+            let reader = input.reader(&inner.disk, self.chunk.folder(), inner.options.cluster, &inner.opened).await?;
             let gone = if input.run.is_some() || !rewrite.purged.is_empty() {
                 let deletions = self.chunk.state.borrow().chunk_deletions();
                 input.find_hits(&reader, &self.target.schema, &deletions).await?;

@@ -27,8 +27,8 @@ use self::rows::SeriesRows;
 use self::stretch::{Key, Stretch, Taken, gathered};
 use super::Inner;
 use super::budget::{Permit, ScanMemory};
-use super::chunk::LiveSegment;
-use super::open::OpenSegments;
+use super::live_segment::LiveSegment;
+use super::live_segment::OpenSegments;
 use super::piece::Piece;
 use super::stream::{row_bytes, rows as flaw};
 use crate::disk::{Disk, GlommioDisk};
@@ -367,7 +367,7 @@ impl<D: Disk> Source<D> {
 impl<D: Disk> Reading<D> {
     /// The row groups of a segment that may have rows within the bounds.
     async fn open(&mut self, part: &Part<D>, segment: Rc<LiveSegment<D::File>>) -> Result<Vec<Piece<D>>, EngineError> {
-        let reader = segment.reader(&self.disk, &part.chunk, part.cluster, &self.opened).await?;
+        let reader = segment.reader(&self.disk, part.chunk.folder(), part.cluster, &self.opened).await?;
         segment.find_hits(&reader, &part.schema, &part.deletions).await?;
         let pieces = part.pieces(&reader, &segment);
         self.statistics.row_groups_pruned += (reader.row_groups().len() - pieces.len()) as u64;

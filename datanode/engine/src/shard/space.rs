@@ -5,6 +5,7 @@
 
 use std::rc::Rc;
 
+use meridian_proto::Refusal;
 use tracing::{info, warn};
 
 use super::Inner;
@@ -28,8 +29,8 @@ impl<D: Disk> Inner<D> {
     pub fn note_space(&self, error: &EngineError) {
         if error.is_disk_full() && !self.is_disk_full.replace(true) {
             warn!(shard = %self.options.shard, %error, "the shard is read-only until there is space again");
-            self.memory_freed.raise();
-            self.flush_wanted.raise();
+            self.memory.freed.raise();
+            self.flushes.wanted.raise();
         }
     }
 
@@ -39,8 +40,8 @@ impl<D: Disk> Inner<D> {
             Ok(()) => {
                 info!(shard = %self.options.shard, "there is space again");
                 self.is_disk_full.set(false);
-                self.memory_freed.raise();
-                self.compaction_wanted.raise();
+                self.memory.freed.raise();
+                self.rewrites.due.raise();
             }
             Err(error) if error.is_disk_full() => {}
             Err(error) => self.note_background(error, "could not look for space"),
@@ -64,4 +65,9 @@ impl<D: Disk> Inner<D> {
         // Synced only to test the space: some file systems notice a lack of it not before the sync.
         file.sync().await
     }
+}
+
+/// The refusal of writes while the disk is full.
+pub(super) fn read_only() -> Refusal {
+    Refusal::DiskFull("the shard is read-only until there is space on its disk; drop chunks or add space".to_owned())
 }

@@ -15,9 +15,10 @@ use meridian_proto::{ClusterId, Refusal};
 
 use super::Inner;
 use super::budget::{Permit, ScanMemory};
-use super::chunk::{Chunk, LiveSegment};
+use super::chunk::Chunk;
 use super::hidden::ChunkDeletions;
-use super::open::OpenSegments;
+use super::live_segment::LiveSegment;
+use super::live_segment::OpenSegments;
 use super::piece::Piece;
 use crate::disk::{Disk, GlommioDisk};
 use crate::error::EngineError;
@@ -278,7 +279,7 @@ impl<D: Disk> ScanStream<D> {
     }
 
     async fn open(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), EngineError> {
-        let reader = segment.reader(&self.disk, &self.chunk, self.cluster, &self.opened).await?;
+        let reader = segment.reader(&self.disk, self.chunk.folder(), self.cluster, &self.opened).await?;
         segment.find_hits(&reader, &self.schema, &self.deletions).await?;
         let all = reader.row_groups().len();
         let pieces = Piece::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);

@@ -31,7 +31,7 @@ const PREFIX_BYTES: usize = 24;
 pub struct Part {
     pub kind: u8,
     pub head: Vec<u8>,
-    /// Rows in wire form, written unchanged after the head.
+    /// Encoded rows, written after the head.
     pub rows: Bytes,
 }
 

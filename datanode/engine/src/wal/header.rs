@@ -1,17 +1,4 @@
-//! First block of a log file: its owner and its sequence.
-//!
-//! ```text
-//! offset  size  field (little endian)
-//!      0     8  "MERIDWAL"
-//!      8     4  format version
-//!     12     4  CRC-32C of the bytes 0..12 and 16..64
-//!     16    16  cluster
-//!     32     8  node
-//!     40     8  sequence of the file
-//!     48     2  shard
-//!     50    14  zero
-//!     64     -  zero up to the end of the block
-//! ```
+//! First block of a log file: its owner and its sequence. docs/format/shard.md describes the bytes.
 
 use std::fmt;
 use std::path::Path;
@@ -21,8 +8,7 @@ use meridian_proto::{ClusterId, NodeId, ShardId};
 use crate::disk::BLOCK_BYTES;
 use crate::error::EngineError;
 
-/// Version of the log files and of the records in them. Since version 2 the first batch of a file lists the chunks that
-/// have a manifest, and records of rows list the transactions that are open below a low-water mark.
+/// Version of the log files and of the records in them.
 pub const WAL_FORMAT_VERSION: u32 = 2;
 /// Bytes before the first record.
 pub const HEADER_BYTES: usize = BLOCK_BYTES;

@@ -16,12 +16,11 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use bytes::Bytes;
 use meridian_proto::ChunkId;
 
 use super::batch::{self, KIND_CHUNKS, KIND_MARK, KIND_START, Unreadable};
 use super::header::{self, HEADER_BYTES, Owner, WAL_FORMAT_VERSION};
-use super::{Wal, WalEntry, WalOptions};
+use super::{Wal, WalOptions, WalPosition};
 use crate::disk::simulated::{Overlooked, overlooks};
 use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
@@ -70,11 +69,11 @@ pub(super) enum FileState {
     Raw,
 }
 
-/// Reads all files in order and hands each record to `visit` with the sequence of its file.
+/// Reads all files in order and hands each record to `visit` with its position.
 pub async fn recover<D: Disk>(
     disk: &D,
     options: &WalOptions,
-    mut visit: impl FnMut(u64, WalEntry) -> Result<(), EngineError>,
+    mut visit: impl FnMut(WalPosition, LogRecord) -> Result<(), EngineError>,
 ) -> Result<(Wal<D>, WalReport), EngineError> {
     let files = list(disk, options).await?;
     check_sequences(&files)?;
@@ -188,7 +187,7 @@ fn read_file(
     bytes: &[u8],
     until: Option<Option<u64>>,
     report: &mut WalReport,
-    visit: &mut impl FnMut(u64, WalEntry) -> Result<(), EngineError>,
+    visit: &mut impl FnMut(WalPosition, LogRecord) -> Result<(), EngineError>,
 ) -> Result<u64, EngineError> {
     let mut start = HEADER_BYTES;
     loop {
@@ -249,17 +248,15 @@ fn listed_in(record: &batch::Found<'_>) -> impl Iterator<Item = ChunkId> {
 fn visit_record(
     file: &Listed,
     found: &batch::Found<'_>,
-    visit: &mut impl FnMut(u64, WalEntry) -> Result<(), EngineError>,
+    visit: &mut impl FnMut(WalPosition, LogRecord) -> Result<(), EngineError>,
 ) -> Result<(), EngineError> {
     if matches!(found.kind, KIND_START | KIND_MARK | KIND_CHUNKS) {
         return Ok(());
     }
     // The checksum is right, so these bytes were written like this: by a newer release, or by a bug of ours.
-    let (record, rows_at) = LogRecord::decode(found.kind, found.payload)
+    let record = LogRecord::decode(file.version, found.kind, found.payload)
         .map_err(|reason| EngineError::corruption(&file.path, found.position as u64, reason))?;
-    let rows = Bytes::copy_from_slice(&found.payload[rows_at..]);
-    let entry = WalEntry { record, rows };
-    visit(file.sequence, entry).map_err(|error| match error {
+    visit(WalPosition { file: file.sequence, offset: found.position as u64 }, record).map_err(|error| match error {
         EngineError::Rows(reason) => EngineError::corruption(&file.path, found.position as u64, reason),
         other => other,
     })

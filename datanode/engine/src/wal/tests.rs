@@ -20,18 +20,18 @@ fn directory() -> PathBuf {
 }
 
 /// A record whose bytes tell its number; `size` participants of 8 bytes make it longer.
-fn entry(lsn: u64, size: usize) -> WalEntry {
+fn entry(lsn: u64, size: usize) -> LogRecord {
     let transaction = TransactionId { producer: ProducerId(lsn), sequence: Sequence(1) };
     let participants = vec![ChunkId(lsn); size];
     let body =
         Body::Decision(crate::record::DecisionBody { transaction, commit: Some(Ts(lsn)), row_count: 0, participants });
-    WalEntry { record: LogRecord { chunk: ChunkId(1), epoch: Epoch(1), lsn: Lsn(lsn), body }, rows: Bytes::new() }
+    LogRecord { chunk: ChunkId(1), epoch: Epoch(1), lsn: Lsn(lsn), acknowledged: Lsn(0), body }
 }
 
 async fn open<D: Disk>(disk: &D, directory: &Path) -> Result<(Wal<D>, Vec<u64>, WalReport), EngineError> {
     let mut found = Vec::new();
     let (wal, report) = Wal::open(disk, &options(directory), |_, entry| {
-        found.push(entry.record.lsn.0);
+        found.push(entry.lsn.0);
         Ok(())
     })
     .await?;

@@ -11,8 +11,9 @@ use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{ClusterId, Refusal};
 
 use super::super::Inner;
-use super::super::chunk::{Chunk, LiveSegment};
+use super::super::chunk::Chunk;
 use super::super::hidden::ChunkDeletions;
+use super::super::live_segment::LiveSegment;
 use super::super::piece::Piece;
 use super::super::stream::rows as flaw;
 use super::stretch::Key;

@@ -267,7 +267,7 @@ fn flushes_wait_for_compaction_so_that_overlap_stays_bounded() {
         let (shard, _) = open(&SimulatedDisk::new(5), small).await.unwrap();
         let chunk = shard.inner().chunk(CHUNK).unwrap();
         // While this lock is held, nothing is compacted. Flushes continue, though slowly.
-        let turn = shard.inner().rewrite_turn.lock().await;
+        let turn = shard.inner().rewrites.turn.lock().await;
         let mut sequence = 0;
         let mut most = async |shard: &Shard<SimulatedDisk>, writes: u64| {
             let mut most = 0;
@@ -294,7 +294,7 @@ fn a_write_does_not_wait_for_the_compaction_of_one_chunk_after_another() {
         let memory_wait = Duration::from_secs(3);
         let small = ShardOptions { memtable_bytes_max: 64 << 10, memory_wait, ..options(&simulated()) };
         let (shard, _) = open(&SimulatedDisk::new(6), small).await.unwrap();
-        let _turn = shard.inner().rewrite_turn.lock().await;
+        let _turn = shard.inner().rewrites.turn.lock().await;
         let mut sequence = 0;
         let mut fill = async |chunk: ChunkId, until: usize| {
             let state = shard.inner().chunk(chunk).unwrap();

@@ -137,7 +137,7 @@ fn rows_under_an_old_schema_are_compressed_under_the_new_one() {
         let mut newer = spec(CHUNK, EPOCH, 10);
         newer.schema.version = SchemaVersion(2);
         newer.schema.columns.insert(0, column(4, "extra", SqlType::Float8));
-        shard.open_chunk(newer).await.unwrap();
+        shard.create_chunk(newer).await.unwrap();
         shard.compress(CHUNK, EPOCH, CompressionOrder { segment_by: vec![0, 2], order_by: vec![] }).await.unwrap();
         let values = Scan { columns: vec![3], ..scan_at(99) };
         assert_eq!(scanned(&shard, values).await.unwrap().0, up_to(5100));

@@ -59,6 +59,7 @@ fn seeds(disk: &SimulatedDisk) -> Seeds {
     let length = u32::from_le_bytes(trailer[8..12].try_into().unwrap()) as usize;
     seeds.push(("footer", "of-segment".to_owned(), segment[at..at + length].to_vec()));
     seeds.push(("rows", "batch".to_owned(), encode_rows(&rows_batch()).unwrap().to_vec()));
+    seeds.push(("rows", "light".to_owned(), crate::record::columns::encode(&rows_batch()).unwrap()));
     seeds
 }
 

@@ -6,7 +6,7 @@ use super::*;
 use crate::deletion::DeletedRows;
 use crate::testing::run;
 
-fn delete(sequence: u64, snapshot: u64, times: (i64, i64)) -> Write {
+pub(super) fn delete(sequence: u64, snapshot: u64, times: (i64, i64)) -> Write {
     let deleted = Some(Arc::new(DeletedRows { time: Some(times), hashes: None }));
     Write { deleted, snapshot: Ts(snapshot), ..write(sequence, []) }
 }
@@ -51,4 +51,67 @@ fn a_transaction_goes_back_to_before_a_command() {
         let (shard, _) = open(&disk.crash(), options(&simulated())).await.unwrap();
         assert_eq!(values_at(&shard, 1000).await, expected, "after a crash");
     });
+}
+
+#[test]
+fn bitmaps_and_invalidations_survive_a_restart() {
+    run(async {
+        let (disk, shard) = open_simulated(7).await;
+        shard.write(write(1, 0..100)).await.unwrap();
+        shard.flush().await.unwrap();
+        shard.write(delete(2, 50, (90_000, 99_000))).await.unwrap();
+        assert_eq!(values_at(&shard, 1000).await, up_to(90));
+        shard.flush().await.unwrap();
+        drop(shard);
+        let (shard, _) = open(&disk.crash(), options(&simulated())).await.unwrap();
+        let segment = Rc::clone(&shard.inner().chunk(CHUNK).unwrap().state.borrow().segments[0]);
+        let hidden = segment.hits.hidden(0, &crate::visibility::View::of(&scan_at(1000)));
+        assert_eq!((hidden.unwrap().len(), segment.is_open()), (10, false), "known without a read");
+        assert_eq!(values_at(&shard, 1000).await, up_to(90));
+        assert_eq!(values_at(&shard, 50).await, up_to(100));
+        let changed = |since| shard.invalidations(CHUNK, EPOCH, Ts(since)).unwrap();
+        assert_eq!(
+            [changed(0), changed(50), changed(51)],
+            [vec![(0, 99_000), (90_000, 99_000)], vec![(90_000, 99_000)], vec![]]
+        );
+    });
+}
+
+#[test]
+fn a_rewrite_keeps_rows_whose_deletion_was_rolled_back() {
+    run(async {
+        let (_, shard) = open_simulated(8).await;
+        shard.write(stage(1, 0, CHUNK, 0..10)).await.unwrap();
+        shard.flush().await.unwrap();
+        let deleted = delete(1, 1, (0, 4_000)).deleted;
+        shard.write(Write { command: CommandId(1), deleted, ..stage(1, 1, CHUNK, []) }).await.unwrap();
+        let own = Scan { own: Some((id(1), CommandId(2))), ..scan_at(1) };
+        assert_eq!(scanned(&shard, own).await.unwrap().0.len(), 5);
+        shard.undo(CHUNK, EPOCH, id(1), CommandId(1)).await.unwrap();
+        shard.decide(decide(1, true, 2)).await.unwrap();
+        shard.compress(CHUNK, EPOCH, CompressionOrder::default()).await.unwrap();
+        assert_eq!(values_at(&shard, 1000).await, up_to(10));
+    });
+}
+
+#[test]
+fn a_deletion_during_a_rewrite_is_kept() {
+    for seed in 0..20 {
+        crate::pace::executor::simulate(seed, async {
+            let (disk, shard) = open_simulated(seed).await;
+            shard.write(write(1, 0..100)).await.unwrap();
+            let deletion = async {
+                for _ in 0..seed * 3 {
+                    crate::pace::executor::pause().await;
+                }
+                shard.write(delete(2, 50, (90_000, 99_000))).await.unwrap();
+                assert_eq!(values_at(&shard, 1000).await, up_to(90));
+            };
+            futures::join!(shard.compress(CHUNK, EPOCH, CompressionOrder::default()), deletion).0.unwrap();
+            assert_eq!(values_at(&shard, 1000).await, up_to(90));
+            drop(shard);
+            let (shard, _) = open(&disk.crash(), options(&simulated())).await.unwrap();
+            assert_eq!(values_at(&shard, 1000).await, up_to(90));
+        });
+    }
 }

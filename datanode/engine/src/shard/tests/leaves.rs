@@ -536,7 +536,7 @@ fn check_facts(rest: &BTreeSet<Row>, facts: &[Answered], expected: &BTreeSet<Row
 async fn check_life(seed: u64, steps: Vec<Step>, looks: Vec<Look>) {
     let disk = SimulatedDisk::new(seed);
     let (shard, _) = Shard::open_on(disk, options(&simulated())).await.unwrap();
-    shard.open_chunk(series_spec()).await.unwrap();
+    shard.create_chunk(series_spec()).await.unwrap();
     let mut ids = 0;
     let mut looks = looks.iter().cycle();
     for (number, step) in steps.into_iter().enumerate() {
@@ -592,7 +592,7 @@ fn leaves_answer_as_the_plain_scan_does_where_there_are_pieces() {
 /// Four hosts with hourly rows, in two segments; nothing is in memory.
 async fn two_segments() -> Shard<SimulatedDisk> {
     let (shard, _) = Shard::open_on(SimulatedDisk::new(1), options(&simulated())).await.unwrap();
-    shard.open_chunk(series_spec()).await.unwrap();
+    shard.create_chunk(series_spec()).await.unwrap();
     for half in 0..2 {
         let row = |n: i64| {
             let time = half * 1000 + n / 4;
@@ -711,7 +711,7 @@ fn series_that_a_predicate_leaves_out_are_not_read() {
 /// One host with a row every ten seconds for six hours.
 async fn six_hours() -> Shard<SimulatedDisk> {
     let (shard, _) = Shard::open_on(SimulatedDisk::new(1), options(&simulated())).await.unwrap();
-    shard.open_chunk(series_spec()).await.unwrap();
+    shard.create_chunk(series_spec()).await.unwrap();
     let row = |n: i64| (n * 10_000_000, Some("host_0".to_owned()), Some(0), Some(n % 7), n / 4 + 1);
     let rows: Vec<Row> = (0..6 * 360).map(row).collect();
     shard.write(Write { rows: encode(&rows), ..write(1, []) }).await.unwrap();

@@ -10,6 +10,7 @@ mod leaves;
 mod memory;
 mod reads;
 mod recovery;
+mod replicas;
 mod sorted;
 
 use std::collections::BTreeMap;
@@ -20,6 +21,7 @@ use std::time::Duration;
 use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray, TimestampMicrosecondArray};
 use arrow::datatypes::Int64Type;
 use bytes::Bytes;
+use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::{
@@ -29,7 +31,7 @@ use meridian_proto::{
 
 use super::*;
 use crate::disk::SimulatedDisk;
-use crate::replica::WriteMode;
+use crate::replica::{Write, WriteMode};
 use crate::scan::{ScanStatistics, SortKey};
 use crate::settled::Settled;
 
@@ -53,7 +55,14 @@ fn schema() -> TableSchema {
 
 fn spec(chunk: ChunkId, epoch: Epoch, max_read: u64) -> ChunkSpec {
     let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
-    ChunkSpec { chunk, table: TableId(16_400), epoch, schema: schema(), sort, max_read: Ts(max_read) }
+    ChunkSpec {
+        chunk,
+        table: TableId(16_400),
+        replicas: ReplicaSet::alone(NodeId(2), epoch),
+        schema: schema(),
+        sort,
+        max_read: Ts(max_read),
+    }
 }
 
 fn options(directory: &Path) -> ShardOptions {
@@ -149,8 +158,8 @@ async fn values_at<D: Disk>(shard: &Shard<D>, snapshot: u64) -> Vec<i64> {
 /// A shard with the two chunks open.
 async fn open<D: Disk>(disk: &D, options: ShardOptions) -> Result<(Shard<D>, RecoveryReport), EngineError> {
     let (shard, report) = Shard::open_on(disk.clone(), options).await?;
-    shard.open_chunk(spec(CHUNK, EPOCH, 10)).await.unwrap();
-    shard.open_chunk(spec(OTHER, EPOCH, 10)).await.unwrap();
+    shard.create_chunk(spec(CHUNK, EPOCH, 10)).await.unwrap();
+    shard.create_chunk(spec(OTHER, EPOCH, 10)).await.unwrap();
     Ok((shard, report))
 }
 

@@ -142,7 +142,7 @@ fn rows_under_an_old_schema_are_seen_under_the_new_one() {
         let mut newer = spec(CHUNK, EPOCH, 10);
         newer.schema.version = SchemaVersion(2);
         newer.schema.columns.insert(0, column(4, "extra", SqlType::Float8));
-        shard.open_chunk(newer.clone()).await.unwrap();
+        shard.create_chunk(newer.clone()).await.unwrap();
         let refused = shard.write(write(3, 8..9)).await;
         let versions = Refusal::SchemaVersion { asked: SchemaVersion(1), current: SchemaVersion(2) };
         assert_eq!(refused, Err(versions));
@@ -150,7 +150,7 @@ fn rows_under_an_old_schema_are_seen_under_the_new_one() {
         assert_eq!(scanned(&shard, all.clone()).await.unwrap().0, up_to(8));
         drop(shard);
         let (shard, _) = Shard::open_on(disk, options(&simulated())).await.unwrap();
-        shard.open_chunk(newer).await.unwrap();
+        shard.create_chunk(newer).await.unwrap();
         assert_eq!(scanned(&shard, all).await.unwrap().0, up_to(8));
     });
 }
@@ -170,7 +170,7 @@ fn a_removed_chunk_is_gone_with_its_files_and_stays_gone() {
         drop(shard);
         let (shard, report) = Shard::open_on(disk.crash(), options(&simulated())).await.unwrap();
         assert_eq!(report.chunks, 1);
-        assert_eq!(shard.chunk_epoch(CHUNK), None);
+        assert_eq!(shard.role(CHUNK), None);
     });
 }
 

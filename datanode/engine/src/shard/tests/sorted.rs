@@ -118,7 +118,7 @@ async fn two_chunks() -> Shard<SimulatedDisk> {
     let (shard, _) = Shard::open_on(SimulatedDisk::new(1), options(&simulated())).await.unwrap();
     let mut sequence = 0;
     for (chunk, first) in [(CHUNK, 0), (OTHER, 10_000)] {
-        shard.open_chunk(ChunkSpec { chunk, ..series_spec() }).await.unwrap();
+        shard.create_chunk(ChunkSpec { chunk, ..series_spec() }).await.unwrap();
         for (at, is_flushed) in [(first, true), (first + 500, true), (first + 900, false)] {
             sequence += 1;
             let rows = encode(&times(at, 1000, 4));
@@ -187,13 +187,13 @@ fn rows_under_an_older_schema_are_sorted_with_the_others() {
         older.schema.columns.remove(RACK);
         older.schema.columns.truncate(3);
         older.sort.segment_by = vec![ColumnId(2)];
-        shard.open_chunk(older).await.unwrap();
+        shard.create_chunk(older).await.unwrap();
         let values: Vec<i64> = up_to(50);
         shard.write(write(1, values.clone())).await.unwrap();
         shard.flush().await.unwrap();
         let mut newer = series_spec();
         newer.schema.version = SchemaVersion(2);
-        shard.open_chunk(newer).await.unwrap();
+        shard.create_chunk(newer).await.unwrap();
         let rows = encode(&times(0, 10, 2));
         shard.write(Write { rows, schema_version: SchemaVersion(2), ..write(2, []) }).await.unwrap();
         for _ in 0..2 {
@@ -215,7 +215,7 @@ fn a_scan_of_many_rows_holds_few_of_them() {
     run(async {
         let disk = SimulatedDisk::new(1);
         let (shard, _) = Shard::open_on(disk, options(&simulated())).await.unwrap();
-        shard.open_chunk(series_spec()).await.unwrap();
+        shard.create_chunk(series_spec()).await.unwrap();
         for part in 0..20 {
             let rows = encode(&times(part * 1000, 1000, 20));
             shard.write(Write { rows, ..write(1 + part as u64, []) }).await.unwrap();
@@ -242,7 +242,7 @@ fn the_next_row_group_is_read_ahead_of_those_who_want_many_rows() {
     run(async {
         let uncached = ShardOptions { page_cache_bytes_max: 0, ..options(&simulated()) };
         let (shard, _) = Shard::open_on(SimulatedDisk::new(1), uncached).await.unwrap();
-        shard.open_chunk(series_spec()).await.unwrap();
+        shard.create_chunk(series_spec()).await.unwrap();
         for part in 0..10 {
             let rows = encode(&times(part * 1000, 1000, 20));
             shard.write(Write { rows, ..write(1 + part as u64, []) }).await.unwrap();

@@ -1,9 +1,9 @@
 //! The table of locks: which transaction holds which, and which ones wait for them. Nothing blocks here.
 
 use std::collections::{HashMap, HashSet};
+use std::time::Instant;
 
 use meridian_proto::{ChunkId, TransactionId};
-use tokio::time::Instant;
 
 /// Most hashes that one transaction locks in a chunk. With more it locks the whole chunk.
 const HASHES_MAX: usize = 1 << 18;
@@ -118,6 +118,7 @@ impl LockTable {
         chunk: ChunkId,
         transaction: TransactionId,
         wanted: &Wanted,
+        now: Instant,
     ) -> Result<(), Vec<TransactionId>> {
         let takes_all = wanted.all || self.is_too_much(chunk, transaction, wanted);
         self.check_all(chunk, transaction, wanted, takes_all)?;
@@ -130,7 +131,7 @@ impl LockTable {
         } else if locks.whole != Some(transaction) {
             locks.take(transaction, wanted);
         }
-        self.since.entry(transaction).or_insert_with(Instant::now);
+        self.since.entry(transaction).or_insert(now);
         Ok(())
     }
 
@@ -202,6 +203,7 @@ mod tests {
     use meridian_proto::{ProducerId, Sequence};
 
     use super::*;
+    use crate::pace::executor::now;
 
     const CHUNK: ChunkId = ChunkId(7);
 
@@ -220,13 +222,13 @@ mod tests {
     #[test]
     fn what_one_has_locked_others_wait_for() {
         let mut table = LockTable::default();
-        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1, 2])), Ok(()));
-        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[2, 3])), Ok(()), "its own");
-        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[3, 4])), Err(vec![id(1)]));
-        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[4])), Ok(()), "nothing was kept of the refused one");
-        assert_eq!(table.acquire(ChunkId(8), id(2), &exclusive(&[1])), Ok(()), "another chunk");
+        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1, 2]), now()), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[2, 3]), now()), Ok(()), "its own");
+        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[3, 4]), now()), Err(vec![id(1)]));
+        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[4]), now()), Ok(()), "nothing was kept of the refused one");
+        assert_eq!(table.acquire(ChunkId(8), id(2), &exclusive(&[1]), now()), Ok(()), "another chunk");
         assert!(table.release(id(1)));
-        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1, 2, 3])), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1, 2, 3]), now()), Ok(()));
         assert!(!table.release(id(1)) && table.release(id(2)));
         assert!(table.chunks.is_empty());
     }
@@ -234,38 +236,38 @@ mod tests {
     #[test]
     fn shared_locks_stand_beside_one_another() {
         let mut table = LockTable::default();
-        assert_eq!(table.acquire(CHUNK, id(1), &shared(&[1])), Ok(()));
-        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[1])), Ok(()));
-        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1])), Err(vec![id(2)]));
+        assert_eq!(table.acquire(CHUNK, id(1), &shared(&[1]), now()), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[1]), now()), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1]), now()), Err(vec![id(2)]));
         table.release(id(2));
-        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1])), Ok(()), "from shared to exclusive");
-        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[1])), Err(vec![id(1)]));
+        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1]), now()), Ok(()), "from shared to exclusive");
+        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[1]), now()), Err(vec![id(1)]));
         table.release(id(1));
-        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1])), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Ok(()));
     }
 
     #[test]
     fn many_locks_become_one_of_the_chunk() {
         let mut table = LockTable::default();
         let many: Vec<u64> = (0..=HASHES_MAX as u64).collect();
-        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[u64::MAX])), Ok(()));
-        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many)), Err(vec![id(2)]));
+        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[u64::MAX]), now()), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many), now()), Err(vec![id(2)]));
         table.release(id(2));
-        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many)), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many), now()), Ok(()));
         assert!(table.chunks[&CHUNK].by_hash.is_empty());
-        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX])), Err(vec![id(1)]));
+        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX]), now()), Err(vec![id(1)]));
         table.release(id(1));
-        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX])), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX]), now()), Ok(()));
     }
 
     #[test]
     fn what_a_restart_left_undecided_locks_its_chunk() {
         let mut table = LockTable::default();
         table.presume(HashSet::from([(CHUNK, id(1))]));
-        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1])), Err(vec![id(1)]));
-        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1])), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Err(vec![id(1)]));
+        assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1]), now()), Ok(()));
         assert!(table.keep_presumed(&HashSet::new()));
         table.release(id(1));
-        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1])), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Ok(()));
     }
 }

@@ -1,0 +1,197 @@
+//! The replica's state as a manifest stores it.
+
+use std::rc::Rc;
+use std::sync::Arc;
+
+use meridian_proto::replicas::LogPosition;
+use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, ProducerId, SchemaVersion, Sequence, TransactionId, Ts};
+use rkyv::{Archive, Deserialize, Serialize};
+
+use crate::deletion::{DeletedRows, Deletion};
+use crate::replica::{CompressionWish, Ended, Invalidation, Invalidations, Piece, ReplicaState, Stage, Verdict};
+use crate::settled::Settled;
+use crate::stored::OrderV2;
+
+/// Producer and sequence.
+pub type TransactionV3 = (u64, u64);
+
+/// A [`ReplicaState`], whose fields are described there.
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, Default, PartialEq, Eq)]
+pub struct StateV3 {
+    /// Epoch and LSN of the last record that the manifest covers.
+    pub epoch: u64,
+    pub lsn: u64,
+    pub horizon: u64,
+    pub schema_version: u32,
+    pub stages: Vec<StageV3>,
+    pub settled: Vec<SettledV3>,
+    pub ended: Vec<EndedV3>,
+    pub decisions: Vec<DecisionV3>,
+    pub deletions: Vec<DeletionV3>,
+    /// Range of times, and greatest commit timestamp.
+    pub invalidations: Vec<((i64, i64), u64)>,
+    /// LSN and order.
+    pub wish: Option<(u64, Option<OrderV2>)>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct StageV3 {
+    pub transaction: TransactionV3,
+    pub holder: u64,
+    /// Number, command and row count of each piece.
+    pub pieces: Vec<(u32, u32, u64)>,
+    pub time: Option<(i64, i64)>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct SettledV3 {
+    pub producer: u64,
+    pub below: u64,
+    /// Open sequences below `below`.
+    pub open: Vec<u64>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct EndedV3 {
+    pub transaction: TransactionV3,
+    pub commit: Option<u64>,
+    /// Number and row count of each piece.
+    pub pieces: Vec<(u32, u64)>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct DecisionV3 {
+    pub transaction: TransactionV3,
+    pub commit: Option<u64>,
+    pub participants: Vec<u64>,
+}
+
+#[derive(Archive, Serialize, Deserialize, Clone, Debug, PartialEq, Eq)]
+pub struct DeletionV3 {
+    pub lsn: u64,
+    pub transaction: TransactionV3,
+    pub command: u32,
+    pub snapshot: u64,
+    /// Absent while the transaction is undecided.
+    pub commit: Option<u64>,
+    pub time: Option<(i64, i64)>,
+    /// Absent: all rows of the time range.
+    pub hashes: Option<Vec<u128>>,
+}
+
+impl From<&ReplicaState> for StateV3 {
+    fn from(state: &ReplicaState) -> Self {
+        Self {
+            epoch: state.position.epoch.0,
+            lsn: state.position.lsn.0,
+            horizon: state.horizon.0,
+            schema_version: state.schema_version.0,
+            stages: state.stages.iter().map(StageV3::of).collect(),
+            settled: state.settled.iter().map(SettledV3::of).collect(),
+            ended: state.ended.iter().map(EndedV3::of).collect(),
+            decisions: state.decisions.values().map(DecisionV3::of).collect(),
+            deletions: state.deletions.iter().map(DeletionV3::of).collect(),
+            invalidations: state.invalidations.0.iter().map(|range| (range.time, range.commit.0)).collect(),
+            wish: state.wish.as_ref().map(|wish| (wish.lsn.0, wish.order.as_ref().map(OrderV2::from))),
+        }
+    }
+}
+
+impl StateV3 {
+    /// Ends the wishes for compression up to this LSN.
+    pub fn fulfil_wish(&mut self, upto: Lsn) {
+        self.wish.take_if(|(lsn, _)| *lsn <= upto.0);
+    }
+
+    #[must_use]
+    pub fn restore(&self) -> ReplicaState {
+        let ranges = self.invalidations.iter().map(|(time, commit)| Invalidation { time: *time, commit: Ts(*commit) });
+        let wish = self.wish.as_ref().map(|(lsn, order)| (Lsn(*lsn), order.as_ref().map(OrderV2::order)));
+        ReplicaState {
+            position: LogPosition { epoch: Epoch(self.epoch), lsn: Lsn(self.lsn) },
+            horizon: Ts(self.horizon),
+            schema_version: SchemaVersion(self.schema_version),
+            stages: self.stages.iter().map(StageV3::restore).collect(),
+            settled: self.settled.iter().map(SettledV3::restore).collect(),
+            ended: self.ended.iter().map(EndedV3::restore).collect(),
+            decisions: self.decisions.iter().map(DecisionV3::restore).collect(),
+            deletions: self.deletions.iter().map(DeletionV3::restore).collect(),
+            invalidations: Invalidations(ranges.collect()),
+            wish: wish.map(|(lsn, order)| CompressionWish { lsn, order }),
+        }
+    }
+}
+
+impl StageV3 {
+    fn of((id, stage): (&TransactionId, &Stage)) -> Self {
+        let pieces = stage.pieces.iter().map(|(number, piece)| (*number, piece.command.0, piece.row_count)).collect();
+        Self { transaction: stored(*id), holder: stage.holder.0, pieces, time: stage.time }
+    }
+
+    fn restore(&self) -> (TransactionId, Stage) {
+        let piece = |(number, command, row_count)| (number, Piece { row_count, command: CommandId(command) });
+        let pieces = self.pieces.iter().copied().map(piece).collect();
+        (restored(self.transaction), Stage { holder: ChunkId(self.holder), pieces, time: self.time })
+    }
+}
+
+impl SettledV3 {
+    fn of((producer, settled): (&ProducerId, &Settled)) -> Self {
+        Self { producer: producer.0, below: settled.below.0, open: settled.open.iter().map(|open| open.0).collect() }
+    }
+
+    fn restore(&self) -> (ProducerId, Settled) {
+        let open = self.open.iter().copied().map(Sequence).collect();
+        (ProducerId(self.producer), Settled { below: Sequence(self.below), open })
+    }
+}
+
+impl EndedV3 {
+    fn of((id, ended): (&TransactionId, &Ended)) -> Self {
+        Self { transaction: stored(*id), commit: ended.commit.map(u64::from), pieces: ended.pieces.clone() }
+    }
+
+    fn restore(&self) -> (TransactionId, Ended) {
+        (restored(self.transaction), Ended { commit: self.commit.map(Ts), pieces: self.pieces.clone() })
+    }
+}
+
+impl DecisionV3 {
+    fn of(verdict: &Verdict) -> Self {
+        let participants = verdict.participants.iter().map(|chunk| chunk.0).collect();
+        Self { transaction: stored(verdict.transaction), commit: verdict.commit.map(u64::from), participants }
+    }
+
+    fn restore(&self) -> (TransactionId, Verdict) {
+        let (transaction, participants) = (restored(self.transaction), self.participants.iter().copied().map(ChunkId));
+        (transaction, Verdict { transaction, commit: self.commit.map(Ts), participants: participants.collect() })
+    }
+}
+
+impl DeletionV3 {
+    fn of((lsn, deletion): &(Lsn, Rc<Deletion>)) -> Self {
+        Self {
+            lsn: lsn.0,
+            transaction: stored(deletion.transaction),
+            command: deletion.command.0,
+            snapshot: deletion.snapshot.0,
+            commit: deletion.commit().map(u64::from),
+            time: deletion.rows.time,
+            hashes: deletion.rows.hashes.clone(),
+        }
+    }
+
+    fn restore(&self) -> (Lsn, Rc<Deletion>) {
+        let rows = Arc::new(DeletedRows { time: self.time, hashes: self.hashes.clone() });
+        let (transaction, command) = (restored(self.transaction), CommandId(self.command));
+        (Lsn(self.lsn), Rc::new(Deletion::new(transaction, command, Ts(self.snapshot), rows, self.commit.map(Ts))))
+    }
+}
+
+fn stored(transaction: TransactionId) -> TransactionV3 {
+    (transaction.producer.0, transaction.sequence.0)
+}
+
+fn restored((producer, sequence): TransactionV3) -> TransactionId {
+    TransactionId { producer: ProducerId(producer), sequence: Sequence(sequence) }
+}

@@ -1,0 +1,348 @@
+//! The bytes of a [`LogRecord`]. Version 2 is written; version 1 is read, too.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_proto::{
+    ChunkId, ColumnId, CommandId, Epoch, Lsn, ProducerId, SchemaVersion, Sequence, TableId, TransactionId, Ts,
+};
+
+use super::{AddedRows, Body, DecisionBody, Local, LogRecord, RowsBody, SpecBody, Standing};
+use crate::deletion::DeletedRows;
+use crate::order::{OrderColumn, RowOrder};
+use crate::settled::Settled;
+use crate::stored;
+
+// Record types 1, 2 and 9 belong to the WAL itself.
+const KIND_ROWS: u8 = 3;
+const KIND_DECISION: u8 = 4;
+const KIND_RESOLVE: u8 = 5;
+const KIND_SPEC: u8 = 6;
+/// In version 1 this type begins an epoch. Its LSN is that of the last record, so it reads as a cut of nothing.
+const KIND_CUT: u8 = 7;
+const KIND_REMOVED: u8 = 8;
+const KIND_UNDO: u8 = 10;
+const KIND_COMPRESSION: u8 = 11;
+const KIND_RECEIVING: u8 = 12;
+
+const MODE_COMMITTED: u8 = 1;
+const MODE_STAGED: u8 = 2;
+const FLAG_DELETES: u8 = 1;
+const FLAG_LIGHT: u8 = 2;
+/// Bytes of a rows record before the rows, without open sequences and deleted rows.
+const ROWS_HEAD_BYTES: usize = 112;
+
+impl LogRecord {
+    /// The type of the record's frame.
+    #[must_use]
+    pub fn kind(&self) -> u8 {
+        match self.body {
+            Body::Rows(_) => KIND_ROWS,
+            Body::Decision(_) => KIND_DECISION,
+            Body::Resolve { .. } => KIND_RESOLVE,
+            Body::Spec(_) => KIND_SPEC,
+            Body::Undo { .. } => KIND_UNDO,
+            Body::Compression(_) => KIND_COMPRESSION,
+            Body::Local(Local::Cut) => KIND_CUT,
+            Body::Local(Local::Removed) => KIND_REMOVED,
+            Body::Local(Local::Receiving) => KIND_RECEIVING,
+            Body::Local(Local::SpecV1(_)) => unreachable!("records of version 1 are never written"),
+        }
+    }
+
+    /// The record's bytes in two parts, so that its rows are not copied.
+    #[must_use]
+    pub fn encode(&self) -> (Vec<u8>, Bytes) {
+        let mut bytes = Vec::with_capacity(ROWS_HEAD_BYTES);
+        put(&mut bytes, &[self.chunk.0, self.epoch.0, self.lsn.0, self.acknowledged.0]);
+        match &self.body {
+            Body::Rows(rows) => {
+                encode_rows(rows, &mut bytes);
+                return (bytes, rows.added.bytes.clone());
+            }
+            Body::Decision(decision) => {
+                put_transaction(&mut bytes, decision.transaction);
+                put(&mut bytes, &[decision.commit.unwrap_or_default().0, decision.row_count]);
+                decision.participants.iter().for_each(|chunk| put(&mut bytes, &[chunk.0]));
+            }
+            Body::Resolve { transaction, commit } => {
+                put_transaction(&mut bytes, *transaction);
+                put(&mut bytes, &[commit.unwrap_or_default().0]);
+            }
+            Body::Undo { transaction, from } => {
+                put_transaction(&mut bytes, *transaction);
+                bytes.extend_from_slice(&from.0.to_le_bytes());
+            }
+            Body::Spec(spec) => {
+                let stored =
+                    stored::SpecV1 { table: spec.table.0, schema: (&spec.schema).into(), sort: (&spec.sort).into() };
+                bytes.extend_from_slice(&stored::to_bytes(&stored));
+            }
+            Body::Compression(Some(order)) => encode_order(order, &mut bytes),
+            Body::Compression(None) | Body::Local(_) => {}
+        }
+        (bytes, Bytes::new())
+    }
+
+    /// Decodes a record of a log file with this format version.
+    pub fn decode(version: u32, kind: u8, bytes: &[u8]) -> Result<Self, String> {
+        let (mut cursor, is_v1) = (Cursor { bytes, at: 0 }, version < 2);
+        let mut word = || cursor.word().ok_or("record without a head");
+        let (chunk, epoch, lsn) = (ChunkId(word()?), Epoch(word()?), Lsn(word()?));
+        // A chunk had one replica in version 1, so every durable record was acknowledged.
+        let acknowledged = if is_v1 { lsn } else { Lsn(word()?) };
+        let body = match kind {
+            KIND_ROWS => decode_rows(&mut cursor, is_v1).map(Body::Rows),
+            KIND_DECISION => decode_decision(&mut cursor).map(Body::Decision),
+            KIND_RESOLVE => decode_resolve(&mut cursor),
+            KIND_SPEC if is_v1 => Some(Body::Local(Local::SpecV1(decode_spec(cursor.rest())?.into()))),
+            KIND_SPEC => Some(Body::Spec(decode_spec(cursor.rest())?.into())),
+            KIND_UNDO => decode_undo(&mut cursor),
+            KIND_COMPRESSION if cursor.rest().is_empty() => Some(Body::Compression(None)),
+            KIND_COMPRESSION => decode_order(&mut cursor).map(|order| Body::Compression(Some(order))),
+            KIND_CUT => Some(Body::Local(Local::Cut)),
+            KIND_REMOVED => Some(Body::Local(Local::Removed)),
+            KIND_RECEIVING => Some(Body::Local(Local::Receiving)),
+            _ => return Err(format!("unknown record type {kind}")),
+        };
+        let body = body.filter(|_| acknowledged <= lsn).ok_or_else(|| format!("record of type {kind} is malformed"))?;
+        Ok(Self { chunk, epoch, lsn, acknowledged, body })
+    }
+}
+
+fn encode_rows(rows: &RowsBody, bytes: &mut Vec<u8>) {
+    let (mode, standing) = match rows.standing {
+        Standing::Committed(commit) => (MODE_COMMITTED, commit.0),
+        Standing::Staged { holder } => (MODE_STAGED, holder.0),
+    };
+    put_transaction(bytes, rows.transaction);
+    put(bytes, &[rows.settled.below.0, rows.snapshot.0, standing, rows.added.count]);
+    for half in [rows.piece, rows.command.0, rows.schema_version.0] {
+        bytes.extend_from_slice(&half.to_le_bytes());
+    }
+    let flags = u8::from(rows.deleted.is_some()) * FLAG_DELETES + u8::from(rows.added.is_light) * FLAG_LIGHT;
+    let open = u16::try_from(rows.settled.open.len()).expect("the replica refuses more open transactions");
+    bytes.extend_from_slice(&[mode, flags]);
+    bytes.extend_from_slice(&open.to_le_bytes());
+    put_time(bytes, rows.added.time);
+    rows.settled.open.iter().for_each(|sequence| put(bytes, &[sequence.0]));
+    if let Some(deleted) = &rows.deleted {
+        put_time(bytes, deleted.time);
+        put(bytes, &[deleted.hashes.as_ref().map_or(u64::MAX, |hashes| hashes.len() as u64)]);
+        deleted.hashes.iter().flatten().for_each(|hash| bytes.extend_from_slice(&hash.to_le_bytes()));
+    }
+}
+
+fn decode_rows(cursor: &mut Cursor<'_>, is_v1: bool) -> Option<RowsBody> {
+    let transaction = cursor.transaction()?;
+    let (below, snapshot) = (Sequence(cursor.word()?), Ts(cursor.word()?));
+    let (standing, count) = (cursor.word()?, cursor.word()?);
+    let (piece, command, schema_version) = (cursor.half()?, CommandId(cursor.half()?), SchemaVersion(cursor.half()?));
+    let ([mode, flags], open) = (cursor.take()?, cursor.short()?);
+    let standing = match mode {
+        _ if flags & !(FLAG_DELETES | FLAG_LIGHT) != 0 => return None,
+        MODE_COMMITTED => Standing::Committed(Ts(standing)),
+        MODE_STAGED => Standing::Staged { holder: ChunkId(standing) },
+        _ => return None,
+    };
+    let time = if is_v1 { None } else { cursor.time()? };
+    let settled = Settled { below, open: (0..open).map(|_| cursor.word().map(Sequence)).collect::<Option<_>>()? };
+    let deleted = if flags & FLAG_DELETES == 0 { None } else { Some(Arc::new(decode_deleted(cursor)?)) };
+    let bytes = Bytes::copy_from_slice(cursor.rest());
+    let added = AddedRows { count, time, is_light: flags & FLAG_LIGHT != 0, bytes };
+    Some(RowsBody { transaction, settled, piece, command, snapshot, schema_version, standing, deleted, added })
+}
+
+fn decode_deleted(cursor: &mut Cursor<'_>) -> Option<DeletedRows> {
+    let (time, count) = (cursor.time()?, cursor.word()?);
+    if count == u64::MAX {
+        return Some(DeletedRows { time, hashes: None });
+    }
+    // Memory grows with the hashes that are really there: a damaged count must not reserve any.
+    let mut hashes = Vec::new();
+    for _ in 0..count {
+        hashes.push(u128::from_le_bytes(cursor.take()?));
+    }
+    Some(DeletedRows { time, hashes: Some(hashes) })
+}
+
+fn encode_order(order: &RowOrder, bytes: &mut Vec<u8>) {
+    bytes.extend_from_slice(&(order.segment_by.len() as u16).to_le_bytes());
+    order.segment_by.iter().for_each(|column| bytes.extend_from_slice(&column.0.to_le_bytes()));
+    for by in &order.order_by {
+        bytes.extend_from_slice(&by.column.0.to_le_bytes());
+        bytes.extend_from_slice(&[by.descending.into(), by.nulls_first.into()]);
+    }
+}
+
+fn decode_order(cursor: &mut Cursor<'_>) -> Option<RowOrder> {
+    let segment_by = (0..cursor.short()?).map(|_| cursor.short().map(ColumnId)).collect::<Option<_>>()?;
+    let mut order_by = Vec::new();
+    while !cursor.rest().is_empty() {
+        let (column, [descending, nulls_first]) = (ColumnId(cursor.short()?), cursor.take()?);
+        order_by.push(OrderColumn { column, descending: descending != 0, nulls_first: nulls_first != 0 });
+    }
+    Some(RowOrder { segment_by, order_by })
+}
+
+fn decode_decision(cursor: &mut Cursor<'_>) -> Option<DecisionBody> {
+    let transaction = cursor.transaction()?;
+    let (commit, row_count) = (cursor.commit()?, cursor.word()?);
+    let mut participants = Vec::new();
+    while let Some(chunk) = cursor.word() {
+        participants.push(ChunkId(chunk));
+    }
+    Some(DecisionBody { transaction, commit, row_count, participants })
+}
+
+fn decode_resolve(cursor: &mut Cursor<'_>) -> Option<Body> {
+    Some(Body::Resolve { transaction: cursor.transaction()?, commit: cursor.commit()? })
+}
+
+fn decode_undo(cursor: &mut Cursor<'_>) -> Option<Body> {
+    Some(Body::Undo { transaction: cursor.transaction()?, from: CommandId(cursor.half()?) })
+}
+
+fn decode_spec(bytes: &[u8]) -> Result<SpecBody, String> {
+    let stored: stored::SpecV1 = stored::from_bytes(bytes)?;
+    let schema = stored.schema.schema().ok_or("a column has an unknown type")?;
+    Ok(SpecBody { table: TableId(stored.table), schema, sort: stored.sort.sort() })
+}
+
+fn put(bytes: &mut Vec<u8>, words: &[u64]) {
+    words.iter().for_each(|word| bytes.extend_from_slice(&word.to_le_bytes()));
+}
+
+fn put_transaction(bytes: &mut Vec<u8>, transaction: TransactionId) {
+    put(bytes, &[transaction.producer.0, transaction.sequence.0]);
+}
+
+/// An empty range stands for any time.
+fn put_time(bytes: &mut Vec<u8>, time: Option<(i64, i64)>) {
+    let (min, max) = time.unwrap_or((1, 0));
+    put(bytes, &[min as u64, max as u64]);
+}
+
+struct Cursor<'a> {
+    bytes: &'a [u8],
+    at: usize,
+}
+
+impl Cursor<'_> {
+    fn take<const N: usize>(&mut self) -> Option<[u8; N]> {
+        let taken = *self.bytes.get(self.at..)?.first_chunk::<N>()?;
+        self.at += N;
+        Some(taken)
+    }
+
+    fn word(&mut self) -> Option<u64> {
+        self.take().map(u64::from_le_bytes)
+    }
+
+    fn half(&mut self) -> Option<u32> {
+        self.take().map(u32::from_le_bytes)
+    }
+
+    fn short(&mut self) -> Option<u16> {
+        self.take().map(u16::from_le_bytes)
+    }
+
+    fn rest(&self) -> &[u8] {
+        &self.bytes[self.at..]
+    }
+
+    fn time(&mut self) -> Option<Option<(i64, i64)>> {
+        let (min, max) = (self.word()? as i64, self.word()? as i64);
+        Some((min <= max).then_some((min, max)))
+    }
+
+    fn transaction(&mut self) -> Option<TransactionId> {
+        Some(TransactionId { producer: ProducerId(self.word()?), sequence: Sequence(self.word()?) })
+    }
+
+    /// A commit timestamp, 0 for an abort.
+    fn commit(&mut self) -> Option<Option<Ts>> {
+        let commit = self.word()?;
+        Some((commit != 0).then_some(Ts(commit)))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::SqlType;
+    use meridian_proto::schema::{Column, TableSchema};
+
+    use super::*;
+    use crate::scan::SortKey;
+
+    fn bodies() -> Vec<Body> {
+        let transaction = TransactionId { producer: ProducerId(3), sequence: Sequence(9) };
+        let rows = RowsBody {
+            transaction,
+            settled: Settled { below: Sequence(4), open: Vec::new() },
+            piece: 5,
+            command: CommandId(6),
+            snapshot: Ts(7),
+            schema_version: SchemaVersion(8),
+            added: AddedRows { count: 10, time: Some((-1, 1)), is_light: true, bytes: Bytes::from_static(b"rows") },
+            standing: Standing::Committed(Ts(11)),
+            deleted: None,
+        };
+        let deleted = DeletedRows { time: Some((-5, 5)), hashes: Some(vec![1, u128::MAX]) };
+        let open = Settled { below: Sequence(4), open: vec![Sequence(1), Sequence(3)] };
+        let change = RowsBody { settled: open, deleted: Some(deleted.into()), ..rows.clone() };
+        let all = RowsBody { deleted: Some(Arc::default()), ..rows.clone() };
+        let staged = RowsBody { standing: Standing::Staged { holder: ChunkId(12) }, ..rows.clone() };
+        let participants = vec![ChunkId(1), ChunkId(2)];
+        let columns = vec![Column {
+            id: ColumnId(1),
+            name: "t".to_owned(),
+            sql_type: SqlType::Numeric(Some((12, 2))),
+            not_null: true,
+            default: Some("now()".to_owned()),
+            modifier: None,
+        }];
+        let schema = TableSchema { version: SchemaVersion(2), columns };
+        let sort = SortKey { segment_by: vec![ColumnId(2)], time: Some(ColumnId(1)) };
+        vec![
+            Body::Rows(rows),
+            Body::Rows(staged),
+            Body::Rows(change),
+            Body::Rows(all),
+            Body::Decision(DecisionBody { transaction, commit: Some(Ts(5)), row_count: 7, participants }),
+            Body::Resolve { transaction, commit: None },
+            Body::Undo { transaction, from: CommandId(3) },
+            Body::Compression(Some(RowOrder::from(&sort))),
+            Body::Compression(None),
+            Body::Spec(Arc::new(SpecBody { table: TableId(16_384), schema, sort })),
+            Body::Local(Local::Cut),
+            Body::Local(Local::Removed),
+            Body::Local(Local::Receiving),
+        ]
+    }
+
+    #[test]
+    fn every_record_is_read_back() {
+        for body in bodies() {
+            let record = LogRecord { chunk: ChunkId(7), epoch: Epoch(2), lsn: Lsn(40), acknowledged: Lsn(38), body };
+            let (head, rows) = record.encode();
+            let bytes = [&head[..], &rows].concat();
+            assert_eq!(LogRecord::decode(2, record.kind(), &bytes), Ok(record.clone()));
+            for length in 0..bytes.len() {
+                let _ = LogRecord::decode(2, record.kind(), &bytes[..length]);
+            }
+        }
+    }
+
+    #[test]
+    fn the_rows_follow_a_head_of_known_size() {
+        let record = LogRecord {
+            chunk: ChunkId(7),
+            epoch: Epoch(2),
+            lsn: Lsn(40),
+            acknowledged: Lsn(38),
+            body: bodies().remove(0),
+        };
+        assert_eq!(record.encode().0.len(), ROWS_HEAD_BYTES);
+    }
+}

@@ -1,0 +1,78 @@
+//! Messages between the replicas of a chunk, and the effects that a replica asks of its owner. Any message may be lost,
+//! repeated or overtaken.
+
+use meridian_proto::replicas::{LogPosition, Proposal};
+use meridian_proto::{Epoch, Lsn, NodeId, Refusal};
+
+use crate::record::LogRecord;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Message {
+    Append(Append),
+    Progress(Progress),
+    /// A node's answer to an append for a chunk of which it has no copy.
+    Missing(Epoch),
+}
+
+/// Records from the primary. Without records it asks for a [`Progress`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Append {
+    pub epoch: Epoch,
+    /// Last position of each recent epoch in the primary's log, by which the receiver aligns.
+    pub epoch_ends: Vec<LogPosition>,
+    /// Last LSN that the whole in-sync set holds (R8).
+    pub acknowledged: Lsn,
+    /// LSN before the first record.
+    pub previous: Lsn,
+    pub records: Vec<LogRecord>,
+}
+
+/// The log of an aligned backup or follower.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Progress {
+    pub epoch: Epoch,
+    pub durable: Lsn,
+    /// Greatest [`Append::acknowledged`] that the sender has seen.
+    pub acknowledged: Lsn,
+    /// End of the sender's log, if it refused records that would have left a gap (R8).
+    pub gap_after: Option<Lsn>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Effect {
+    /// Write the record to the WAL, in order, and report the result.
+    Log(LogRecord),
+    /// Refuse the callers that wait for an LSN above `after`.
+    Refuse {
+        after: Lsn,
+        refusal: Refusal,
+    },
+    Send(Outgoing),
+}
+
+/// Something that leaves the node. The replica repeats it until it sees the result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outgoing {
+    Message {
+        to: NodeId,
+        message: Message,
+    },
+    /// A request to the meta group. The answer is a new epoch.
+    Proposal(Proposal),
+    /// A copy of the chunk for a follower that the retained records cannot bring up to date (R9).
+    Copy {
+        to: NodeId,
+        epoch: Epoch,
+    },
+}
+
+impl Message {
+    #[must_use]
+    pub fn epoch(&self) -> Epoch {
+        match self {
+            Self::Append(Append { epoch, .. }) | Self::Progress(Progress { epoch, .. }) | Self::Missing(epoch) => {
+                *epoch
+            }
+        }
+    }
+}

@@ -1,0 +1,99 @@
+//! A primary's knowledge of its backups and followers within one epoch, and the in-sync set that follows from it.
+
+use std::collections::BTreeMap;
+
+use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};
+use meridian_proto::{Lsn, NodeId};
+
+use super::planted::{Bug, is_planted};
+
+/// Limits of replication. Times count ticks of the replica's owner, and affect only how fast failures are handled (R6).
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicaLimits {
+    /// Silence after which a backup is lost.
+    pub lost_ticks: u32,
+    /// Time without progress after which a backup that still answers is too slow.
+    pub slow_ticks: u32,
+    /// Least age of an epoch in which a follower joins, so that a slow replica does not go in and out.
+    pub join_ticks: u32,
+    /// Acknowledged records that a primary keeps for followers. A follower that is further behind gets a copy.
+    pub retained_bytes_max: usize,
+    /// Size of the records of one message, about.
+    pub message_bytes_max: usize,
+}
+
+impl Default for ReplicaLimits {
+    /// With ten ticks a second, a backup is lost after 2 s, as a node is by its heartbeats.
+    fn default() -> Self {
+        Self { lost_ticks: 20, slow_ticks: 50, join_ticks: 10, retained_bytes_max: 8 << 20, message_bytes_max: 1 << 20 }
+    }
+}
+
+#[derive(Default)]
+pub struct Peers {
+    pub all: BTreeMap<NodeId, Peer>,
+    /// LSN of the epoch's first record.
+    pub first: Lsn,
+    /// Ends of the earlier epochs in the primary's log.
+    pub epoch_ends: Vec<LogPosition>,
+    /// The one proposal of this epoch. It may be granted at any time, so it is never withdrawn.
+    pub proposal: Option<Proposal>,
+    /// Ticks since the epoch began.
+    pub age_ticks: u32,
+}
+
+#[derive(Default)]
+pub struct Peer {
+    pub sent: Lsn,
+    pub durable: Lsn,
+    /// Last LSN that the peer knows to be acknowledged.
+    pub acknowledged: Lsn,
+    /// Ticks for which an answer is overdue.
+    pub silent_ticks: u32,
+    /// Ticks for which the peer has been behind without progress.
+    pub stalled_ticks: u32,
+    /// Ticks until another copy may be requested.
+    pub copy_ticks: u32,
+}
+
+impl Peers {
+    /// The last LSN that the in-sync set holds, once that includes the epoch's first record (R3).
+    pub fn held(&self, set: &ReplicaSet, own: Lsn) -> Option<Lsn> {
+        // R7: a proposal may be granted already, so the old and the new set must both hold the record.
+        let proposed = self.proposal.iter().filter(|_| !is_planted(Bug::JoinerIgnored)).flat_map(|of| &of.in_sync);
+        let awaited = set.in_sync.iter().chain(proposed).filter_map(|node| self.all.get(node));
+        Some(awaited.map(|peer| peer.durable).fold(own, Lsn::min)).filter(|held| *held >= self.first)
+    }
+
+    /// The last LSN that no peer needs any more.
+    pub fn unneeded(&self) -> Lsn {
+        self.all.values().map(|peer| peer.durable).min().unwrap_or(Lsn(u64::MAX))
+    }
+
+    /// The change of the in-sync set that is due, if any.
+    pub fn pick_proposal(&self, set: &ReplicaSet, confirmed: Lsn, limits: &ReplicaLimits) -> Option<Proposal> {
+        let is_aligned = confirmed >= self.first;
+        let mut in_sync = self.responsive(set, limits);
+        if is_aligned && set.wanted.iter().all(|node| in_sync.contains(node)) {
+            // A move removes the old replica only when all new ones are in sync.
+            in_sync.retain(|node| *node == set.primary || set.wanted.contains(node));
+        } else if is_aligned && self.age_ticks >= limits.join_ticks {
+            let is_ready = |node: &&NodeId| self.all.get(node).is_some_and(|peer| peer.durable >= confirmed);
+            in_sync.extend(set.followers.iter().filter(|node| set.wanted.contains(node)).filter(is_ready));
+        }
+        let is_due = in_sync != set.in_sync || (is_aligned && !set.suspects.is_empty());
+        is_due.then_some(Proposal { epoch: set.epoch, in_sync, is_aligned })
+    }
+
+    /// The in-sync set without lost backups (R26), and without the slow ones that it can spare (R7).
+    fn responsive(&self, set: &ReplicaSet, limits: &ReplicaLimits) -> Vec<NodeId> {
+        let mut in_sync = set.in_sync.clone();
+        in_sync.retain(|node| self.all.get(node).is_none_or(|peer| peer.silent_ticks < limits.lost_ticks));
+        for (slow, _) in self.all.iter().filter(|(_, peer)| peer.stalled_ticks >= limits.slow_ticks) {
+            if in_sync.len() > set.in_sync_min {
+                in_sync.retain(|node| node != slow);
+            }
+        }
+        in_sync
+    }
+}

@@ -1,0 +1,35 @@
+//! Bugs that a simulation plants in the core, to prove that it would find them. They exist only in builds with debug
+//! assertions.
+
+use std::cell::Cell;
+
+thread_local! {
+    static PLANTED: Cell<Option<Bug>> = const { Cell::new(None) };
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Bug {
+    /// R3: a restarted primary takes office in its former epoch.
+    EpochReused,
+    /// R3: a new primary takes its own log for acknowledged.
+    ServesUnaligned,
+    /// R7: a replica that was proposed for the in-sync set is not waited for.
+    JoinerIgnored,
+    /// R8: a backup applies a record as soon as it is durable there.
+    AppliesUnacknowledged,
+    /// R10: every sequence below the highest one counts as a duplicate.
+    HighestSequence,
+    /// R4: the conflict check misses records that were appended since the last group commit.
+    ConflictCheckedEarly,
+    /// R24: snapshots below the horizon are served.
+    HorizonIgnored,
+}
+
+/// Plants a bug in all replicas of this thread.
+pub fn plant(bug: Option<Bug>) {
+    PLANTED.set(bug);
+}
+
+pub(super) fn is_planted(bug: Bug) -> bool {
+    cfg!(debug_assertions) && PLANTED.get() == Some(bug)
+}

@@ -1,0 +1,118 @@
+//! Requests to a chunk's primary, and their answers.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, SchemaVersion, TransactionId, Ts};
+
+use crate::deletion::DeletedRows;
+use crate::settled::Settled;
+
+/// An answer, and when it may be given.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step<T> {
+    /// Once this LSN is acknowledged. A duplicate waits for the record of its original (R10).
+    Wait {
+        lsn: Lsn,
+        answer: T,
+    },
+    Done(T),
+}
+
+/// A batch of rows of one chunk.
+#[derive(Clone, Debug)]
+pub struct Write {
+    pub chunk: ChunkId,
+    pub epoch: Epoch,
+    pub transaction: TransactionId,
+    /// Settled transactions of the producer, whose dedupe entries can be forgotten.
+    pub settled: Settled,
+    /// Number of this piece within (transaction, chunk), from 0.
+    pub piece: u32,
+    pub command: CommandId,
+    pub snapshot: Ts,
+    pub schema_version: SchemaVersion,
+    pub mode: WriteMode,
+    /// Rows in the form of `meridian_proto::rows`.
+    pub rows: Bytes,
+    /// Rows to delete before the new ones are added.
+    pub deleted: Option<Arc<DeletedRows>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum WriteMode {
+    OnePhase,
+    Stage { holder: ChunkId },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct WriteAnswer {
+    /// Commit timestamp of a one-phase write.
+    pub commit: Option<Ts>,
+    pub row_count: u64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Decide {
+    pub chunk: ChunkId,
+    pub epoch: Epoch,
+    pub transaction: TransactionId,
+    pub commit: bool,
+    /// Greatest of the transaction's own snapshot and the `max_read` of every stage acknowledgement.
+    pub max_read: Ts,
+    pub participants: Vec<ChunkId>,
+    /// Number of pieces staged at the holder. A commit needs all of them.
+    pub pieces: u32,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Decision {
+    Committed(Ts),
+    Aborted,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Resolve {
+    pub chunk: ChunkId,
+    pub epoch: Epoch,
+    pub transaction: TransactionId,
+    /// `None`: aborted.
+    pub commit: Option<Ts>,
+}
+
+/// Asks for the outcome of a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Question {
+    pub chunk: ChunkId,
+    pub epoch: Epoch,
+    pub transaction: TransactionId,
+    /// Snapshot of the asking reader; 0 for a question without a read.
+    pub snapshot: Ts,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Answer {
+    Undecided,
+    Committed {
+        commit: Ts,
+        row_count: u64,
+    },
+    Aborted,
+    /// No stage, decision or dedupe entry of the transaction.
+    Unknown,
+}
+
+impl<T> Step<T> {
+    pub fn map<U>(self, into: impl FnOnce(T) -> U) -> Step<U> {
+        match self {
+            Self::Wait { lsn, answer } => Step::Wait { lsn, answer: into(answer) },
+            Self::Done(answer) => Step::Done(into(answer)),
+        }
+    }
+}
+
+impl From<Option<Ts>> for Decision {
+    fn from(commit: Option<Ts>) -> Self {
+        commit.map_or(Self::Aborted, Self::Committed)
+    }
+}

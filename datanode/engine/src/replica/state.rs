@@ -1,0 +1,166 @@
+//! The fold of a chunk's acknowledged records, without their rows. A manifest stores it, and a restart that folds the
+//! later records again ends in the same state.
+
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use meridian_proto::replicas::LogPosition;
+use meridian_proto::{ChunkId, CommandId, Lsn, ProducerId, SchemaVersion, Sequence, TransactionId, Ts};
+
+use super::invalidations::{Invalidations, hull};
+use crate::deletion::Deletion;
+use crate::order::RowOrder;
+use crate::record::{Body, LogRecord, RowsBody, Standing};
+use crate::settled::Settled;
+
+/// The range of a change whose times are unknown.
+pub const ANY_TIME: (i64, i64) = (i64::MIN, i64::MAX);
+
+#[derive(Debug, Default)]
+pub struct ReplicaState {
+    /// Position of the last folded record.
+    pub position: LogPosition,
+    pub schema_version: SchemaVersion,
+    /// Undecided transactions.
+    pub stages: BTreeMap<TransactionId, Stage>,
+    /// The dedupe window (R10): low-water marks, and the ended transactions that they do not cover.
+    pub settled: BTreeMap<ProducerId, Settled>,
+    pub ended: BTreeMap<TransactionId, Ended>,
+    /// Decisions of this chunk that some participant may not have logged yet (R11).
+    pub decisions: BTreeMap<TransactionId, Verdict>,
+    /// Deletions whose rows are still stored, by the LSN of their records.
+    pub deletions: Vec<(Lsn, Rc<Deletion>)>,
+    /// Least snapshot that this replica can serve (R24).
+    pub horizon: Ts,
+    pub invalidations: Invalidations,
+    /// The last request to compress or decompress, until this replica has carried it out.
+    pub wish: Option<CompressionWish>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stage {
+    pub holder: ChunkId,
+    pub pieces: BTreeMap<u32, Piece>,
+    /// Range of the times that the pieces change; `None`: they change no row.
+    pub time: Option<(i64, i64)>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Piece {
+    pub row_count: u64,
+    pub command: CommandId,
+}
+
+/// The dedupe entry of an ended transaction.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Ended {
+    /// `None`: aborted.
+    pub commit: Option<Ts>,
+    /// Number and row count of each piece.
+    pub pieces: Vec<(u32, u64)>,
+}
+
+/// A chunk's decision, and the other chunks that must learn it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Verdict {
+    pub transaction: TransactionId,
+    /// `None`: aborted.
+    pub commit: Option<Ts>,
+    pub participants: Vec<ChunkId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct CompressionWish {
+    pub lsn: Lsn,
+    /// `None`: decompress.
+    pub order: Option<RowOrder>,
+}
+
+impl ReplicaState {
+    #[must_use]
+    pub fn is_settled(&self, transaction: TransactionId) -> bool {
+        self.settled.get(&transaction.producer).is_some_and(|settled| settled.holds(transaction.sequence))
+    }
+
+    pub(super) fn apply(&mut self, record: &LogRecord) {
+        assert_eq!(record.lsn, self.position.lsn.next(), "records are folded in order");
+        assert!(record.epoch >= self.position.epoch, "epochs never fall along a log");
+        self.position = record.position();
+        match &record.body {
+            Body::Spec(spec) => self.schema_version = spec.schema.version,
+            Body::Rows(rows) => self.apply_rows(record.lsn, rows),
+            Body::Decision(decision) => {
+                let (transaction, commit) = (decision.transaction, decision.commit);
+                let participants = decision.participants.iter().copied().filter(|id| *id != record.chunk).collect();
+                self.decisions.insert(transaction, Verdict { transaction, commit, participants });
+                self.end_stage(transaction, commit);
+            }
+            Body::Resolve { transaction, commit } => self.end_stage(*transaction, *commit),
+            Body::Undo { transaction, from } => self.undo(*transaction, *from),
+            Body::Compression(order) => self.wish = Some(CompressionWish { lsn: record.lsn, order: order.clone() }),
+            Body::Local(_) => unreachable!("a local record has no position"),
+        }
+    }
+
+    fn apply_rows(&mut self, lsn: Lsn, rows: &RowsBody) {
+        self.settle(rows.transaction.producer, &rows.settled);
+        self.deletions.extend(deletion_of(rows).map(|deletion| (lsn, Rc::new(deletion))));
+        let added = (rows.added.count > 0).then_some(rows.added.time);
+        let deleted = rows.deleted.as_ref().map(|deleted| deleted.time);
+        let times = added.into_iter().chain(deleted).map(|time| time.unwrap_or(ANY_TIME));
+        match rows.standing {
+            Standing::Committed(commit) => {
+                times.for_each(|time| self.invalidations.note(time, commit));
+                let pieces = vec![(rows.piece, rows.added.count)];
+                self.ended.insert(rows.transaction, Ended { commit: Some(commit), pieces });
+            }
+            Standing::Staged { holder } => {
+                let empty = Stage { holder, pieces: BTreeMap::new(), time: None };
+                let stage = self.stages.entry(rows.transaction).or_insert(empty);
+                stage.pieces.insert(rows.piece, Piece { row_count: rows.added.count, command: rows.command });
+                stage.time = times.chain(stage.time).reduce(hull);
+            }
+        }
+    }
+
+    fn end_stage(&mut self, transaction: TransactionId, commit: Option<Ts>) {
+        let stage = self.stages.remove(&transaction);
+        let pieces = stage.iter().flat_map(|stage| &stage.pieces).map(|(number, piece)| (*number, piece.row_count));
+        self.ended.insert(transaction, Ended { commit, pieces: pieces.collect() });
+        let Some(commit) = commit else { return self.undo(transaction, CommandId(0)) };
+        let own = self.deletions.iter().filter(|(_, deletion)| deletion.transaction == transaction);
+        own.for_each(|(_, deletion)| deletion.set_commit(commit));
+        if let Some(time) = stage.and_then(|stage| stage.time) {
+            self.invalidations.note(time, commit);
+        }
+    }
+
+    fn undo(&mut self, transaction: TransactionId, from: CommandId) {
+        // The pieces still count, without rows: a commit names the number of all pieces that were sent.
+        let pieces = self.stages.get_mut(&transaction).into_iter().flat_map(|stage| stage.pieces.values_mut());
+        pieces.filter(|piece| piece.command >= from).for_each(|piece| piece.row_count = 0);
+        let undone = self.deletions.extract_if(.., |(_, of)| of.transaction == transaction && of.command >= from);
+        // Segments may have cached the rows that the deletion hits.
+        undone.for_each(|(_, deletion)| deletion.undo());
+    }
+
+    /// Forgets the transactions that their producer reports as settled. A stage stays: only its holder ends it (R11).
+    fn settle(&mut self, producer: ProducerId, newly: &Settled) {
+        let known = self.settled.entry(producer).or_default();
+        if !known.join(newly) {
+            return;
+        }
+        let at = |sequence| TransactionId { producer, sequence };
+        let below = self.ended.range(at(Sequence(0))..at(known.below)).map(|(id, _)| *id);
+        for id in below.filter(|id| known.holds(id.sequence)).collect::<Vec<_>>() {
+            self.ended.remove(&id);
+            self.decisions.remove(&id);
+        }
+    }
+}
+
+pub(super) fn deletion_of(rows: &RowsBody) -> Option<Deletion> {
+    let deleted = Arc::clone(rows.deleted.as_ref()?);
+    Some(Deletion::new(rows.transaction, rows.command, rows.snapshot, deleted, rows.standing.commit()))
+}

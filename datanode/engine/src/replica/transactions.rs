@@ -1,0 +1,285 @@
+//! The primary's answers to writers, coordinators and readers. Each looks at the acknowledged state and at the pending
+//! records; an answer that depends on a pending record waits for it.
+
+use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, Refusal, TransactionId, Ts};
+
+use super::Replica;
+use super::planted::{Bug, is_planted};
+use super::requests::{Answer, Decide, Decision, Question, Resolve, Step, Write, WriteAnswer, WriteMode};
+use super::state::deletion_of;
+use crate::deletion::{DeletedRows, Deletion};
+use crate::order::RowOrder;
+use crate::record::{AddedRows, Body, DecisionBody, LogRecord, RowsBody, Standing};
+
+/// A transaction as of the last appended record.
+#[derive(Clone, Copy)]
+enum Phase {
+    Unknown,
+    Staged {
+        holder: ChunkId,
+    },
+    /// Ended by the record at `lsn`, or at an acknowledged one if that is 0.
+    Ended {
+        lsn: Lsn,
+        commit: Option<Ts>,
+    },
+    /// Forgotten below the low-water mark.
+    Settled,
+}
+
+impl Replica {
+    /// The answer to a repeated write, or the reason to refuse it; `None` when the write is new (R10).
+    pub fn known(&self, write: &Write) -> Result<Option<Step<WriteAnswer>>, Refusal> {
+        self.check(write.epoch)?;
+        let id = write.transaction;
+        let phase = if self.state.is_settled(id) { Phase::Settled } else { self.phase(id) };
+        match (phase, self.piece(id, write.piece)) {
+            (Phase::Settled, _) => Err(settled(id)),
+            (Phase::Ended { commit: None, .. }, _) => Err(Refusal::Aborted(format!("transaction {id} was aborted"))),
+            (_, Some(_)) if self.is_short() => Err(Refusal::OutcomeUnknown(self.shortage())),
+            (Phase::Ended { commit, .. }, Some((lsn, row_count))) if write.mode == WriteMode::OnePhase => {
+                Ok(Some(self.step(lsn, WriteAnswer { commit, row_count })))
+            }
+            (_, Some((lsn, row_count))) => Ok(Some(self.step(lsn, WriteAnswer { commit: None, row_count }))),
+            (Phase::Unknown, None) => Ok(self.planted_duplicate(id)),
+            (Phase::Staged { holder }, None) if write.mode == (WriteMode::Stage { holder }) => Ok(None),
+            _ => Err(Refusal::Protocol(format!("piece {} does not fit transaction {id}", write.piece))),
+        }
+    }
+
+    /// Appends a write, whose rows the log holds as `added`. Conflict check, timestamp and append are one step (R4).
+    pub fn write(&mut self, write: &Write, added: AddedRows) -> Result<Step<WriteAnswer>, Refusal> {
+        if let Some(step) = self.known(write)? {
+            return Ok(step);
+        }
+        self.check_write(write)?;
+        let standing = match write.mode {
+            WriteMode::OnePhase => Standing::Committed(self.commit_above(write.snapshot)),
+            WriteMode::Stage { holder } => Standing::Staged { holder },
+        };
+        let answer = WriteAnswer { commit: standing.commit(), row_count: added.count };
+        let Write { transaction, piece, command, snapshot, schema_version, .. } = *write;
+        let (settled, deleted) = (write.settled.clone(), write.deleted.clone());
+        let rows =
+            RowsBody { transaction, settled, piece, command, snapshot, schema_version, standing, deleted, added };
+        Ok(Step::Wait { lsn: self.append(Body::Rows(rows)), answer })
+    }
+
+    fn check_write(&self, write: &Write) -> Result<(), Refusal> {
+        if self.is_retired {
+            return Err(Refusal::Dropping(self.chunk));
+        }
+        if self.is_short() {
+            return Err(Refusal::Unavailable(self.shortage()));
+        }
+        // R17: a description fences writes of older schema versions as soon as it is appended.
+        if write.schema_version != self.described.1 {
+            return Err(Refusal::SchemaVersion { asked: write.schema_version, current: self.described.1 });
+        }
+        if u16::try_from(write.settled.open.len()).is_err() {
+            return Err(Refusal::Protocol("a write lists too many open transactions".to_owned()));
+        }
+        write.deleted.as_ref().map_or(Ok(()), |rows| self.check_unchanged(write.transaction, write.snapshot, rows))
+    }
+
+    /// Refuses with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
+    /// delete one (R20).
+    pub fn check_unchanged(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> Result<(), Refusal> {
+        if snapshot < self.state.horizon {
+            return Err(Refusal::Conflict(format!("what changed since snapshot {snapshot} is not known any more")));
+        }
+        let conflicts = |deletion: &Deletion| deletion.conflicts(transaction, snapshot, rows);
+        let pending = self.log.pending().filter(|_| !is_planted(Bug::ConflictCheckedEarly));
+        let mut pending = pending.filter_map(rows_of).filter_map(|(_, rows)| deletion_of(rows));
+        if self.state.deletions.iter().any(|(_, known)| conflicts(known)) || pending.any(|new| conflicts(&new)) {
+            return Err(Refusal::Conflict("a row was changed by a concurrent statement".to_owned()));
+        }
+        Ok(())
+    }
+
+    /// The holder decides (R11). A commit becomes an abort unless all pieces of the stage are here, so that no later
+    /// request can commit the transaction.
+    pub fn decide(&mut self, decide: &Decide) -> Result<Step<Decision>, Refusal> {
+        self.check(decide.epoch)?;
+        let transaction = decide.transaction;
+        let is_whole = match self.phase(transaction) {
+            Phase::Ended { lsn, commit } => return Ok(self.step(lsn, commit.into())),
+            Phase::Settled => return Err(settled(transaction)),
+            Phase::Staged { holder } if holder != self.chunk => {
+                return Err(Refusal::Protocol(format!("chunk {holder} decides transaction {transaction}")));
+            }
+            // Pending pieces count: the decision follows them in the log, and never survives without them.
+            Phase::Staged { .. } => self.row_counts(transaction).count() == decide.pieces as usize,
+            Phase::Unknown => false,
+        };
+        let commit = (decide.commit && is_whole && !self.is_retired).then(|| self.commit_above(decide.max_read));
+        let (row_count, participants) = (self.row_counts(transaction).sum(), decide.participants.clone());
+        let lsn = self.append(Body::Decision(DecisionBody { transaction, commit, row_count, participants }));
+        Ok(Step::Wait { lsn, answer: commit.into() })
+    }
+
+    /// Aborts a transaction whose holder this chunk is, unless it is decided already (R13, R14).
+    pub fn abandon(&mut self, transaction: TransactionId) -> Result<Step<Decision>, Refusal> {
+        let (chunk, epoch, participants) = (self.chunk, self.set.epoch, Vec::new());
+        self.decide(&Decide { chunk, epoch, transaction, commit: false, max_read: Ts(0), participants, pieces: 0 })
+    }
+
+    /// Closes a dropped chunk for writes and aborts what it has not decided. After the step its decisions are complete
+    /// (R14).
+    pub fn retire(&mut self) -> Result<Step<()>, Refusal> {
+        self.check(self.set.epoch)?;
+        self.is_retired = true;
+        let pending = self.log.pending().filter_map(rows_of).map(|(_, rows)| rows.transaction);
+        for transaction in self.state.stages.keys().copied().chain(pending).collect::<Vec<_>>() {
+            if matches!(self.phase(transaction), Phase::Staged { holder } if holder == self.chunk) {
+                self.abandon(transaction)?;
+            }
+        }
+        Ok(self.step(self.appended(), ()))
+    }
+
+    /// Logs the holder's decision at a participant.
+    pub fn resolve(&mut self, resolve: &Resolve) -> Result<Step<()>, Refusal> {
+        self.check(resolve.epoch)?;
+        let Resolve { transaction, commit, .. } = *resolve;
+        let refused = |reason| Err(Refusal::Protocol(format!("transaction {transaction} {reason}")));
+        match self.phase(transaction) {
+            Phase::Ended { lsn, commit: known } if known == commit => Ok(self.step(lsn, ())),
+            Phase::Ended { .. } => refused("was resolved differently"),
+            Phase::Settled => Ok(Step::Done(())),
+            Phase::Staged { holder } if holder == self.chunk => refused("is decided here, not resolved"),
+            Phase::Unknown if commit.is_some() => refused("has no stage here"),
+            // An abort is logged even without a stage, so that a stage that arrives later is refused.
+            Phase::Staged { .. } | Phase::Unknown => {
+                Ok(Step::Wait { lsn: self.append(Body::Resolve { transaction, commit }), answer: () })
+            }
+        }
+    }
+
+    /// Discards everything that the transaction staged from this command on.
+    pub fn undo(&mut self, epoch: Epoch, transaction: TransactionId, from: CommandId) -> Result<Step<()>, Refusal> {
+        self.check(epoch)?;
+        match self.phase(transaction) {
+            Phase::Staged { .. } => Ok(Step::Wait { lsn: self.append(Body::Undo { transaction, from }), answer: () }),
+            Phase::Unknown => Ok(Step::Done(())),
+            Phase::Ended { .. } | Phase::Settled => {
+                Err(Refusal::Aborted(format!("transaction {transaction} is decided")))
+            }
+        }
+    }
+
+    /// Logs the wish to compress the chunk in an order, or to decompress it. The answer is the wish's LSN.
+    pub fn wish(&mut self, epoch: Epoch, order: Option<RowOrder>) -> Result<Step<Lsn>, Refusal> {
+        self.check(epoch)?;
+        let lsn = self.append(Body::Compression(order));
+        Ok(Step::Wait { lsn, answer: lsn })
+    }
+
+    /// R12: "undecided" is a promise that the transaction will not commit at or below the asker's snapshot.
+    pub fn outcome(&mut self, question: &Question) -> Result<Step<Answer>, Refusal> {
+        self.check(question.epoch)?;
+        let answer = match self.phase(question.transaction) {
+            Phase::Ended { lsn, commit } => {
+                let row_count = self.row_counts(question.transaction).sum();
+                let answer = commit.map_or(Answer::Aborted, |commit| Answer::Committed { commit, row_count });
+                return Ok(self.step(lsn, answer));
+            }
+            Phase::Settled => return Err(settled(question.transaction)),
+            Phase::Staged { .. } => Answer::Undecided,
+            // The promise holds for an unknown transaction, too: its stage may still arrive and be committed.
+            Phase::Unknown => Answer::Unknown,
+        };
+        self.max_read = self.max_read.max(question.snapshot);
+        Ok(Step::Done(answer))
+    }
+
+    /// From now on nothing commits at or below the snapshot (R4). The reader waits for pending records that already do
+    /// (R5). A follower that has acknowledged as much as the primary has by then can serve the snapshot, too (R23).
+    pub fn begin_read(&mut self, epoch: Epoch, snapshot: Ts) -> Result<Step<()>, Refusal> {
+        self.check(epoch)?;
+        self.check_history(snapshot)?;
+        self.max_read = self.max_read.max(snapshot);
+        let is_seen = |of: &&LogRecord| matches!(of.body.outcome(), Some((_, Some(commit))) if commit <= snapshot);
+        Ok(self.step(self.log.pending().rfind(is_seen).map_or(Lsn(0), |record| record.lsn), ()))
+    }
+
+    /// Refuses a snapshot below the horizon, since row versions that it needs may be gone (R24).
+    pub fn check_history(&self, snapshot: Ts) -> Result<(), Refusal> {
+        let horizon = self.state.horizon;
+        if snapshot >= horizon || is_planted(Bug::HorizonIgnored) {
+            return Ok(());
+        }
+        Err(Refusal::Snapshot { snapshot, reason: format!("the history before {horizon} is not kept any more") })
+    }
+
+    /// All undecided transactions with acknowledged rows here, each with its holder.
+    pub fn stages(&self) -> impl Iterator<Item = (TransactionId, ChunkId)> + '_ {
+        self.state.stages.iter().map(|(id, stage)| (*id, stage.holder))
+    }
+
+    /// Stages whose holders a reader must ask. A stage that this chunk decides commits above every snapshot read here.
+    #[must_use]
+    pub fn foreign_stages(&self) -> Vec<(TransactionId, ChunkId)> {
+        self.stages().filter(|(_, holder)| *holder != self.chunk).collect()
+    }
+
+    fn phase(&self, id: TransactionId) -> Phase {
+        let staged = |holder| Phase::Staged { holder };
+        let pending = self.log.pending_of(id).next_back().and_then(|record| match &record.body {
+            Body::Rows(RowsBody { standing: Standing::Staged { holder }, .. }) => Some(staged(*holder)),
+            body => body.outcome().map(|(_, commit)| Phase::Ended { lsn: record.lsn, commit }),
+        });
+        pending
+            .or_else(|| self.state.stages.get(&id).map(|stage| staged(stage.holder)))
+            .or_else(|| self.state.ended.get(&id).map(|ended| Phase::Ended { lsn: Lsn(0), commit: ended.commit }))
+            .unwrap_or_else(|| if self.state.is_settled(id) { Phase::Settled } else { Phase::Unknown })
+    }
+
+    /// The LSN to wait for and the row count of a piece that is in the log.
+    fn piece(&self, id: TransactionId, number: u32) -> Option<(Lsn, u64)> {
+        let pending = self.log.pending_of(id).filter_map(rows_of).find(|(_, rows)| rows.piece == number);
+        let staged = || Some((Lsn(0), self.state.stages.get(&id)?.pieces.get(&number)?.row_count));
+        let ended = || Some((Lsn(0), self.state.ended.get(&id)?.pieces.iter().find(|piece| piece.0 == number)?.1));
+        pending.map(|(lsn, rows)| (lsn, rows.added.count)).or_else(staged).or_else(ended)
+    }
+
+    /// The row count of each piece of the transaction that is in the log.
+    fn row_counts(&self, id: TransactionId) -> impl Iterator<Item = u64> {
+        let staged = self.state.stages.get(&id).into_iter().flat_map(|stage| stage.pieces.values());
+        let ended = self.state.ended.get(&id).into_iter().flat_map(|ended| &ended.pieces);
+        let pending = self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.added.count);
+        staged.map(|piece| piece.row_count).chain(ended.map(|piece| piece.1)).chain(pending)
+    }
+
+    /// R4: a commit timestamp lies above the transaction's floor and above every snapshot that was read here.
+    fn commit_above(&self, floor: Ts) -> Ts {
+        Ts(1 + floor.max(self.max_read).0)
+    }
+
+    /// Whether too few replicas are in sync to accept writes (R26).
+    fn is_short(&self) -> bool {
+        self.set.in_sync.len() < self.set.in_sync_min
+    }
+
+    fn shortage(&self) -> String {
+        let (count, needed) = (self.set.in_sync.len(), self.set.in_sync_min);
+        format!("chunk {} has {count} of the {needed} in-sync replicas that a write needs", self.chunk)
+    }
+
+    fn planted_duplicate(&self, id: TransactionId) -> Option<Step<WriteAnswer>> {
+        let later = is_planted(Bug::HighestSequence).then(|| self.state.ended.range(id..).next())?;
+        let (_, ended) = later.filter(|(later, _)| later.producer == id.producer)?;
+        Some(Step::Done(WriteAnswer { commit: Some(ended.commit?), row_count: 0 }))
+    }
+}
+
+fn rows_of(record: &LogRecord) -> Option<(Lsn, &RowsBody)> {
+    match &record.body {
+        Body::Rows(rows) => Some((record.lsn, rows)),
+        _ => None,
+    }
+}
+
+fn settled(transaction: TransactionId) -> Refusal {
+    Refusal::OutcomeUnknown(format!("transaction {transaction} is settled"))
+}

@@ -1,0 +1,93 @@
+//! The lifecycles of a shard and of a chunk on it.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+
+use meridian_proto::Refusal;
+
+use crate::error::EngineError;
+use crate::pace::Signal;
+
+#[derive(Default)]
+pub struct Lifecycle {
+    state: RefCell<ShardLife>,
+    changed: Signal,
+}
+
+#[derive(Clone, Default)]
+pub enum ShardLife {
+    #[default]
+    Running,
+    /// Refuses new requests, and answers the queued ones.
+    Closing,
+    /// Nobody knows what the disk holds. The owner ends the process.
+    Failed(Rc<EngineError>),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ChunkLife {
+    Live,
+    /// A removal waits for flushes and rewrites to stop. The replica takes no more input.
+    Leaving,
+    /// The removal is in the log.
+    Removed,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub enum Removal {
+    Asked,
+    Logged,
+    Refused,
+}
+
+impl Lifecycle {
+    /// Enters a later state. The first failure stays.
+    pub fn enter(&self, next: ShardLife) {
+        let mut state = self.state.borrow_mut();
+        if let (ShardLife::Running, _) | (ShardLife::Closing, ShardLife::Failed(_)) = (&*state, &next) {
+            *state = next;
+            self.changed.raise();
+        }
+    }
+
+    pub fn is_running(&self) -> bool {
+        matches!(*self.state.borrow(), ShardLife::Running)
+    }
+
+    pub fn failure(&self) -> Option<Rc<EngineError>> {
+        match &*self.state.borrow() {
+            ShardLife::Failed(error) => Some(Rc::clone(error)),
+            ShardLife::Running | ShardLife::Closing => None,
+        }
+    }
+
+    pub fn check_running(&self) -> Result<(), Refusal> {
+        match &*self.state.borrow() {
+            ShardLife::Running => Ok(()),
+            ShardLife::Closing => Err(Refusal::Unavailable("the shard is closing".to_owned())),
+            ShardLife::Failed(error) => Err(Refusal::Unavailable(error.to_string())),
+        }
+    }
+
+    pub async fn failed(&self) -> Rc<EngineError> {
+        loop {
+            let changed = self.changed.next();
+            if let Some(error) = self.failure() {
+                return error;
+            }
+            changed.await;
+        }
+    }
+}
+
+impl ChunkLife {
+    /// The table of transitions.
+    pub fn after(self, event: Removal) -> Self {
+        match (self, event) {
+            (Self::Live | Self::Leaving, Removal::Asked) => Self::Leaving,
+            (Self::Leaving, Removal::Logged) => Self::Removed,
+            (Self::Leaving, Removal::Refused) => Self::Live,
+            _ => panic!("removal {event:?} of a chunk that is {self:?}"),
+        }
+    }
+}

@@ -1,0 +1,194 @@
+//! A segment in its chunk's list: when its file is open, and when it is deleted.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::rc::{Rc, Weak};
+
+use meridian_proto::{ChunkId, ClusterId, CommandId, SegmentId, TransactionId, Ts};
+
+use super::due::Due;
+use super::hits::Hits;
+use crate::disk::{Disk, DiskFile};
+use crate::error::EngineError;
+use crate::manifest::{RunV1, SegmentV2};
+use crate::segment::{FilePages, PageCache, SegmentExpectation, SegmentReader};
+use crate::visibility::{Outcome, View};
+
+/// A segment in the list.
+pub struct LiveSegment<F: DiskFile> {
+    pub stored: SegmentV2,
+    pub run: Option<(TransactionId, CommandId)>,
+    /// Commit timestamp of a run, once it is decided.
+    pub commit: Cell<Option<Ts>>,
+    /// Whether the manifest knows all rows to be committed (R8). A rewrite takes no other segment.
+    pub is_settled: Cell<bool>,
+    pub is_compressed: Cell<bool>,
+    /// List to which the file is added after its last reader, to be deleted; `None` while a manifest may name the file.
+    leftovers: RefCell<Option<Rc<Leftovers>>>,
+    reader: RefCell<Option<Rc<SegmentReader<F>>>>,
+    /// Cached pages of the file, which stay when it is closed.
+    pages: RefCell<Option<Rc<FilePages>>>,
+    /// Number of the last use, by which the open segments are sorted.
+    pub last_use: Cell<Option<u64>>,
+    /// Rows of the segment that deletions hit.
+    pub hits: Hits,
+}
+
+/// Files to delete: no manifest names them and no reader uses them.
+pub struct Leftovers {
+    chunk: ChunkId,
+    segments: RefCell<Vec<SegmentId>>,
+    due: Rc<Due>,
+}
+
+/// Open segments of a shard: files and footers within a budget, and the cache of their pages. The least recently used
+/// segment is closed first, and opened again at its next use.
+pub struct OpenSegments<F: DiskFile> {
+    pub pages: Rc<PageCache>,
+    bytes_max: usize,
+    files_max: usize,
+    opened: RefCell<OpenList<F>>,
+}
+
+struct OpenList<F: DiskFile> {
+    /// Open segments by their last use, the oldest first, with the memory of their footers.
+    by_use: BTreeMap<u64, (Weak<LiveSegment<F>>, usize)>,
+    bytes: usize,
+    uses: u64,
+}
+
+impl<F: DiskFile> LiveSegment<F> {
+    #[must_use]
+    pub fn new(stored: SegmentV2) -> Self {
+        let run = stored.run.as_ref().map(|run| (run.transaction(), CommandId(run.command)));
+        let commit = stored.run.as_ref().and_then(|run| run.commit).map(Ts);
+        Self {
+            is_settled: Cell::new(run.is_none() || commit.is_some()),
+            is_compressed: Cell::new(stored.is_compressed),
+            stored,
+            run,
+            commit: Cell::new(commit),
+            leftovers: RefCell::new(None),
+            reader: RefCell::new(None),
+            pages: RefCell::new(None),
+            last_use: Cell::new(None),
+            hits: Hits::default(),
+        }
+    }
+
+    /// Has the file deleted after its last reader, since no manifest names it any more.
+    pub fn leave(&self, leftovers: &Rc<Leftovers>) {
+        *self.leftovers.borrow_mut() = Some(Rc::clone(leftovers));
+    }
+
+    /// The segment's entry in a manifest.
+    pub fn store(&self) -> SegmentV2 {
+        let run = self.stored.run.as_ref().map(|run| RunV1 { commit: self.commit.get().map(|c| c.0), ..run.clone() });
+        SegmentV2 { run, is_compressed: self.is_compressed.get(), ..self.stored.clone() }
+    }
+
+    /// Whether a reader may see any of the rows, judged without opening the file.
+    pub fn may_be_seen(&self, view: &View) -> bool {
+        match self.run {
+            Some((transaction, command)) => {
+                let outcome = self.commit.get().map_or(Outcome::Undecided, Outcome::Committed);
+                view.sees_stage(transaction, command, outcome)
+            }
+            None => self.stored.commits.is_some_and(|(min, _)| view.sees(Ts(min))),
+        }
+    }
+
+    /// The reader of the file, which is opened at its first use.
+    pub async fn reader<D: Disk<File = F>>(
+        self: &Rc<Self>,
+        disk: &D,
+        (chunk, directory): (ChunkId, &Path),
+        cluster: ClusterId,
+        opened: &OpenSegments<F>,
+    ) -> Result<Rc<SegmentReader<F>>, EngineError> {
+        let open = self.reader.borrow().clone();
+        let reader = match open {
+            Some(reader) => reader,
+            None => {
+                let expected = SegmentExpectation { cluster, chunk, segment: self.stored.id() };
+                let pages = Rc::clone(self.pages.borrow_mut().get_or_insert_with(|| opened.pages.file()));
+                let reader = Rc::new(SegmentReader::open(disk, directory, expected).await?.cached(pages));
+                *self.reader.borrow_mut() = Some(Rc::clone(&reader));
+                reader
+            }
+        };
+        opened.note(self, &reader);
+        Ok(reader)
+    }
+
+    /// Closes the file. Readers that still use it keep it open until they are done.
+    pub fn close(&self) {
+        self.last_use.set(None);
+        self.reader.take();
+    }
+
+    #[cfg(test)]
+    pub fn is_open(&self) -> bool {
+        self.reader.borrow().is_some()
+    }
+}
+
+impl<F: DiskFile> Drop for LiveSegment<F> {
+    fn drop(&mut self) {
+        if let Some(leftovers) = self.leftovers.take() {
+            leftovers.segments.borrow_mut().push(self.stored.id());
+            leftovers.due.note_leftovers(leftovers.chunk);
+        }
+    }
+}
+
+impl Leftovers {
+    pub fn new(chunk: ChunkId, due: &Rc<Due>) -> Rc<Self> {
+        Rc::new(Self { chunk, segments: RefCell::default(), due: Rc::clone(due) })
+    }
+
+    pub fn take(&self) -> Vec<SegmentId> {
+        self.segments.take()
+    }
+}
+
+impl<F: DiskFile> OpenSegments<F> {
+    pub fn new(bytes_max: usize, files_max: usize, page_bytes_max: usize) -> Self {
+        let opened = OpenList { by_use: BTreeMap::new(), bytes: 0, uses: 0 };
+        let pages = PageCache::new(page_bytes_max);
+        Self { pages, bytes_max, files_max: files_max.max(1), opened: RefCell::new(opened) }
+    }
+
+    /// Notes that the segment was used through this reader. Closes the least recently used segments until the others
+    /// fit. A segment that is being read stays open until the read ends.
+    pub fn note(&self, segment: &Rc<LiveSegment<F>>, reader: &Rc<SegmentReader<F>>) {
+        let mut closing = Vec::new();
+        {
+            let mut opened = self.opened.borrow_mut();
+            let bytes = match segment.last_use.get().and_then(|last| opened.by_use.remove(&last)) {
+                Some((_, bytes)) => bytes,
+                None => {
+                    let bytes = reader.memory_bytes();
+                    opened.bytes += bytes;
+                    bytes
+                }
+            };
+            opened.uses += 1;
+            let number = opened.uses;
+            opened.by_use.insert(number, (Rc::downgrade(segment), bytes));
+            segment.last_use.set(Some(number));
+            while opened.by_use.len() > 1 && (opened.bytes > self.bytes_max || opened.by_use.len() > self.files_max) {
+                let Some((_, (oldest, bytes))) = opened.by_use.pop_first() else { break };
+                opened.bytes -= bytes;
+                closing.push(oldest);
+            }
+        }
+        closing.iter().filter_map(Weak::upgrade).for_each(|segment| segment.close());
+    }
+
+    /// Bytes of footers in memory, about.
+    pub fn bytes(&self) -> usize {
+        self.opened.borrow().bytes
+    }
+}

@@ -1,0 +1,145 @@
+//! The memory of a shard's rows, and the writes that wait for some.
+
+use std::cell::{Cell, RefCell};
+use std::collections::HashMap;
+use std::collections::hash_map::Entry;
+use std::time::Instant;
+
+use meridian_proto::{Refusal, TransactionId};
+
+use super::Inner;
+use super::chunk::{Chunk, ChunkState};
+use super::space::read_only;
+use crate::disk::Disk;
+use crate::pace::{Signal, executor, wait_at_most};
+
+/// Most transactions whose writes may wait for memory; further ones are refused at once.
+const WAITING_WRITERS_MAX: usize = 256;
+
+#[derive(Default)]
+pub struct WriteMemory {
+    /// Memory of all rows: pending, in memtables and being flushed.
+    bytes: Cell<usize>,
+    /// Memory of undecided transactions' rows in memtables.
+    pub staged_bytes: Cell<usize>,
+    pub freed: Signal,
+    pub waiting_writers: WaitingWriters,
+}
+
+impl<D: Disk> Inner<D> {
+    /// Changes a chunk and updates the shard's memory counters.
+    pub fn counting<T>(&self, chunk: &Chunk<D>, change: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
+        let mut state = chunk.state.borrow_mut();
+        let (memory, staged) = (state.memory_bytes(), state.memtable.staged_bytes());
+        let result = change(&mut state);
+        self.memory.bytes.set(self.memory.bytes.get() + state.memory_bytes() - memory);
+        self.memory.staged_bytes.set(self.memory.staged_bytes.get() + state.memtable.staged_bytes() - staged);
+        assert!(self.memory.staged_bytes.get() <= self.memory_bytes(), "staged rows are a part of all rows");
+        result
+    }
+
+    /// Sets the shard's memory counters after recovery.
+    pub fn count_all(&self) {
+        let chunks = self.chunks.borrow();
+        self.memory.bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memory_bytes()).sum());
+        self.memory.staged_bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memtable.staged_bytes()).sum());
+    }
+
+    pub fn memory_bytes(&self) -> usize {
+        self.memory.bytes.get()
+    }
+
+    /// Whether more than three quarters of the memory for writes are used, so that flushes have priority.
+    pub fn is_memory_short(&self) -> bool {
+        self.memory_bytes() > self.options.memtable_bytes_max / 4 * 3
+    }
+
+    /// Waits until `bytes` of the transaction fit, at most for [`super::ShardOptions::memory_wait`].
+    pub async fn wait_for_memory(&self, transaction: TransactionId, bytes: usize) -> Result<(), Refusal> {
+        let fits = || self.memory_bytes() == 0 || self.memory_bytes() + bytes <= self.options.memtable_bytes_max;
+        if fits() {
+            return Ok(());
+        }
+        let _waiting = Waiting::begin(&self.memory.waiting_writers, transaction, bytes)?;
+        let deadline = executor::now() + self.options.memory_wait;
+        loop {
+            let freed = self.memory.freed.next();
+            if fits() {
+                return Ok(());
+            }
+            if self.is_disk_full.get() {
+                return Err(read_only());
+            }
+            self.flushes.wanted.raise();
+            let left = deadline.saturating_duration_since(executor::now());
+            if left.is_zero() || !wait_at_most(freed, left).await {
+                let reason =
+                    "rows arrive faster than they can be flushed; write more slowly, or give memtables more memory";
+                return Err(Refusal::Memory(reason.to_owned()));
+            }
+        }
+    }
+
+    /// Whether a waiting write is larger than the free memory.
+    pub fn is_write_too_large(&self) -> bool {
+        let largest = self.memory.waiting_writers.borrow().values().map(|waiting| waiting.bytes_max).max();
+        largest.is_some_and(|bytes| self.memory_bytes() + bytes > self.options.memtable_bytes_max)
+    }
+
+    /// Start of the longest current wait for memory.
+    pub fn memory_awaited_since(&self) -> Option<Instant> {
+        self.memory.waiting_writers.borrow().values().map(|waiting| waiting.since).min()
+    }
+
+    /// Whether the counter equals the memory that the chunks hold.
+    pub fn is_counted_right(&self) -> bool {
+        let held: usize = self.chunks.borrow().values().map(|chunk| chunk.state.borrow().memory_bytes()).sum();
+        held == self.memory_bytes()
+    }
+}
+
+/// Writes that wait for memory, by transaction: a statement that writes to many chunks counts as one writer.
+pub(super) type WaitingWriters = RefCell<HashMap<TransactionId, WaitingWrites>>;
+
+/// Waiting writes of one transaction.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WaitingWrites {
+    pub count: usize,
+    /// Size of the largest write.
+    bytes_max: usize,
+    since: Instant,
+}
+
+/// Counts a waiting write for as long as it lives.
+struct Waiting<'a> {
+    writers: &'a WaitingWriters,
+    transaction: TransactionId,
+}
+
+impl<'a> Waiting<'a> {
+    fn begin(writers: &'a WaitingWriters, transaction: TransactionId, bytes: usize) -> Result<Self, Refusal> {
+        let mut waiting = writers.borrow_mut();
+        if waiting.len() >= WAITING_WRITERS_MAX && !waiting.contains_key(&transaction) {
+            let reason =
+                format!("{WAITING_WRITERS_MAX} writers wait for memory of the shard; use fewer connections at once");
+            return Err(Refusal::Overloaded(reason));
+        }
+        let first = || WaitingWrites { count: 0, bytes_max: 0, since: executor::now() };
+        let writes = waiting.entry(transaction).or_insert_with(first);
+        writes.count += 1;
+        writes.bytes_max = writes.bytes_max.max(bytes);
+        Ok(Self { writers, transaction })
+    }
+}
+
+impl Drop for Waiting<'_> {
+    fn drop(&mut self) {
+        let mut waiting = self.writers.borrow_mut();
+        if let Entry::Occupied(mut writes) = waiting.entry(self.transaction) {
+            writes.get_mut().count -= 1;
+            if writes.get().count == 0 {
+                writes.remove();
+            }
+        }
+    }
+}

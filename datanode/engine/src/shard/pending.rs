@@ -1,0 +1,124 @@
+//! The shard's side of a chunk's pending records: their decoded rows, the callers that wait for them, and the log files
+//! that must stay for them.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use arrow::array::RecordBatch;
+use futures::channel::oneshot;
+use meridian_proto::{Lsn, Refusal};
+
+use crate::record::{Body, Local, LogRecord};
+use crate::replica::Step;
+
+pub type Waiter = oneshot::Sender<Result<(), Refusal>>;
+
+/// An answer that holds once its record is acknowledged.
+pub struct Started<T> {
+    pub answer: T,
+    receiver: Option<oneshot::Receiver<Result<(), Refusal>>>,
+}
+
+#[derive(Default)]
+pub struct Pending {
+    /// Memory of each record's rows, with the batch if this replica has decoded it already.
+    rows: BTreeMap<Lsn, (Option<RecordBatch>, usize)>,
+    bytes: usize,
+    waiters: BTreeMap<Lsn, Vec<Waiter>>,
+}
+
+/// The oldest log files with records of a chunk that no manifest covers. Files are released oldest first.
+#[derive(Default)]
+pub struct LogPins {
+    /// File of each record that is durable and not acknowledged. No flush frees these (R8).
+    pending: VecDeque<(Lsn, u64)>,
+    pub unflushed: Option<u64>,
+    /// File that the manifest being written will free.
+    pub flushing: Option<u64>,
+}
+
+impl<T> Started<T> {
+    pub fn waiting(answer: T) -> (Waiter, Self) {
+        let (waiter, receiver) = oneshot::channel();
+        (waiter, Self { answer, receiver: Some(receiver) })
+    }
+
+    pub async fn finish(self) -> Result<T, Refusal> {
+        if let Some(receiver) = self.receiver {
+            receiver.await.map_err(|_| Refusal::OutcomeUnknown("the shard has failed".to_owned()))??;
+        }
+        Ok(self.answer)
+    }
+}
+
+impl Pending {
+    pub fn start<T>(&mut self, step: Step<T>) -> Started<T> {
+        match step {
+            Step::Done(answer) => Started { answer, receiver: None },
+            Step::Wait { lsn, answer } => {
+                let (waiter, started) = Started::waiting(answer);
+                self.waiters.entry(lsn).or_default().push(waiter);
+                started
+            }
+        }
+    }
+
+    pub fn answer(&mut self, acknowledged: Lsn) {
+        for waiter in self.waiters.remove(&acknowledged).unwrap_or_default() {
+            // The send fails when the caller is gone.
+            let _ = waiter.send(Ok(()));
+        }
+    }
+
+    pub fn refuse_after(&mut self, lsn: Lsn, refusal: &Refusal) {
+        for waiter in self.waiters.split_off(&lsn.next()).into_values().flatten() {
+            let _ = waiter.send(Err(refusal.clone()));
+        }
+    }
+
+    /// Counts the rows of a record, unless they are counted already.
+    pub fn hold_rows(&mut self, lsn: Lsn, batch: Option<RecordBatch>, bytes: usize) {
+        self.rows.entry(lsn).or_insert_with(|| {
+            self.bytes += bytes;
+            (batch, bytes)
+        });
+    }
+
+    pub fn take_rows(&mut self, lsn: Lsn) -> Option<(RecordBatch, usize)> {
+        let (batch, bytes) = self.rows.remove(&lsn)?;
+        self.bytes -= bytes;
+        Some((batch?, bytes))
+    }
+
+    pub fn drop_rows_after(&mut self, lsn: Lsn) {
+        self.bytes -= self.rows.split_off(&lsn.next()).values().map(|(_, bytes)| bytes).sum::<usize>();
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.bytes
+    }
+}
+
+impl LogPins {
+    /// Notes a replicated record or a cut that is durable in this file. Both void earlier records above them.
+    pub fn note_durable(&mut self, record: &LogRecord, file: u64) {
+        if record.body == Body::Local(Local::Cut) {
+            return self.cut(record.lsn);
+        }
+        self.cut(Lsn(record.lsn.0 - 1));
+        self.pending.push_back((record.lsn, file));
+    }
+
+    pub fn cut(&mut self, upto: Lsn) {
+        self.pending.truncate(self.pending.partition_point(|(lsn, _)| *lsn <= upto));
+    }
+
+    pub fn note_acknowledged(&mut self, lsn: Lsn) {
+        let (durable, file) = self.pending.pop_front().expect("an acknowledged record is durable");
+        assert_eq!(durable, lsn, "records are acknowledged in order");
+        self.unflushed.get_or_insert(file);
+    }
+
+    pub fn oldest(&self) -> Option<u64> {
+        [self.flushing, self.unflushed, self.pending.front().map(|(_, file)| *file)].into_iter().flatten().min()
+    }
+}

@@ -1,0 +1,147 @@
+//! A chunk is created on a shard, opened in each epoch, and removed. `copy` has the other way to arrive.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::sync::Arc;
+
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal};
+
+use super::chunk::{Chunk, ChunkState};
+use super::commit::Author;
+use super::lifecycle::Removal;
+use super::options::ChunkSpec;
+use super::pending::Started;
+use super::{Inner, Shard, recovery};
+use crate::disk::Disk;
+use crate::layout;
+use crate::record::{Local, LogRecord};
+
+/// Chunks that have left the shard, or are being replaced.
+#[derive(Default)]
+pub struct Removals {
+    /// Chunks that were removed in this process or in its log. They come back only as copies.
+    pub gone: RefCell<BTreeSet<ChunkId>>,
+    /// Log file with the record that tells recovery to delete a chunk's folder.
+    pub pins: RefCell<BTreeMap<ChunkId, u64>>,
+    busy: RefCell<BTreeSet<ChunkId>>,
+}
+
+/// The sole right to delete or fill a chunk's folder.
+pub struct FolderClaim<'a>(&'a Removals, ChunkId);
+
+impl<D: Disk> Shard<D> {
+    /// Creates an empty replica and opens it; a repeated request only opens it. Only an in-sync replica that the shard
+    /// never had may begin empty: nothing was acknowledged without it.
+    pub async fn create_chunk(&self, spec: ChunkSpec) -> Result<(), Refusal> {
+        let (inner, id) = (self.inner(), spec.chunk);
+        inner.check_alive()?;
+        if !self.has_had(id) && spec.replicas.in_sync.contains(&inner.options.node) {
+            let state = ChunkState::fresh(id, &inner.options, &spec.body());
+            inner.chunks.borrow_mut().insert(id, Chunk::new(id, &inner.options, state, &inner.rewrites.due));
+        }
+        self.open_chunk(spec).await
+    }
+
+    /// Gives a replica its role in an epoch. A primary takes office and the table's newest schema before this returns
+    /// (R3). An in-sync replica that is not here is damage.
+    pub async fn open_chunk(&self, spec: ChunkSpec) -> Result<(), Refusal> {
+        let inner = self.inner();
+        inner.check_alive()?;
+        let chunk = inner.chunk(spec.chunk).map_err(|_| inner.explain_absence(&spec))?;
+        let is_prepared = chunk.state.borrow().is_prepared_for(&spec.schema);
+        if !is_prepared {
+            self.purge(spec.chunk).await?;
+        }
+        if !spec.replicas.is_alone() {
+            inner.outbox.leading.borrow_mut().insert(spec.chunk);
+        }
+        let body = Arc::new(spec.body());
+        inner.start(&chunk, |state| state.replica.configure(&spec.replicas, &body, spec.max_read))?.finish().await
+    }
+
+    /// Whether the chunk is here, or was. A shard that has lost a chunk's files does not open.
+    #[must_use]
+    pub fn has_had(&self, chunk: ChunkId) -> bool {
+        self.inner().chunk(chunk).is_ok() || self.inner().removals.gone.borrow().contains(&chunk)
+    }
+
+    /// Removes the chunk with its files. A chunk that is not here is no error.
+    pub async fn remove_chunk(&self, id: ChunkId) -> Result<(), Refusal> {
+        let inner = self.inner();
+        inner.check_alive()?;
+        let Ok(chunk) = inner.chunk(id) else { return Ok(()) };
+        let _claim = inner.removals.claim(id)?;
+        inner.remove(&chunk).await
+    }
+}
+
+impl<D: Disk> Inner<D> {
+    fn explain_absence(&self, spec: &ChunkSpec) -> Refusal {
+        let chunk = spec.chunk;
+        if self.removals.gone.borrow().contains(&chunk) || !spec.replicas.in_sync.contains(&self.options.node) {
+            return Refusal::NotPrimary { chunk, known: CatalogVersion(0) };
+        }
+        let directory = layout::chunk_directory(&self.options.directory, chunk);
+        Refusal::Corruption(format!("chunk {chunk} is missing: neither {} nor the log has it", directory.display()))
+    }
+
+    /// Logs the chunk's removal, then deletes its files. The caller has claimed the folder.
+    pub async fn remove(&self, chunk: &Rc<Chunk<D>>) -> Result<(), Refusal> {
+        chunk.note_removal(Removal::Asked);
+        let _rewriting = chunk.rewriting.lock().await;
+        let _flushing = chunk.flushing.lock().await;
+        let epoch = chunk.state.borrow().replica.epoch();
+        let logged = self.log_local(chunk.id, epoch, Local::Removed).await;
+        chunk.note_removal(if logged.is_ok() { Removal::Logged } else { Removal::Refused });
+        logged?;
+        self.chunks.borrow_mut().remove(&chunk.id);
+        self.counting(chunk, |state| {
+            drop(state.memtable.freeze());
+            state.frozen = None;
+            state.pending.drop_rows_after(Lsn(0));
+            state.pending.refuse_after(Lsn(0), &Refusal::OutcomeUnknown("the chunk was removed".to_owned()));
+        });
+        self.memory.freed.raise();
+        self.delete_folder(chunk.id).await
+    }
+
+    /// Logs a record about a chunk's folder. The log keeps it until the folder is deleted or complete.
+    pub async fn log_local(&self, chunk: ChunkId, epoch: Epoch, local: Local) -> Result<(), Refusal> {
+        self.check_alive()?;
+        let (waiter, started) = Started::waiting(());
+        self.enqueue(LogRecord::local(chunk, epoch, local), Author::Shard(waiter));
+        started.finish().await
+    }
+
+    pub async fn delete_folder(&self, chunk: ChunkId) -> Result<(), Refusal> {
+        let chunks = layout::chunks_directory(&self.options.directory);
+        recovery::remove_folder(&self.disk, &chunks, chunk).await.map_err(|error| self.fail_if_unsynced(error))?;
+        self.removals.pins.borrow_mut().remove(&chunk);
+        Ok(self.release_log_in_turn().await.map_err(|error| self.fail_if_unsynced(error))?)
+    }
+}
+
+impl Removals {
+    pub fn note_logged(&self, chunk: ChunkId, file: u64) {
+        self.gone.borrow_mut().insert(chunk);
+        self.pins.borrow_mut().insert(chunk, file);
+    }
+
+    pub fn is_busy(&self, chunk: ChunkId) -> bool {
+        self.busy.borrow().contains(&chunk)
+    }
+
+    pub fn claim(&self, chunk: ChunkId) -> Result<FolderClaim<'_>, Refusal> {
+        if !self.busy.borrow_mut().insert(chunk) {
+            return Err(Refusal::Unavailable(format!("chunk {chunk} is being removed or received")));
+        }
+        Ok(FolderClaim(self, chunk))
+    }
+}
+
+impl Drop for FolderClaim<'_> {
+    fn drop(&mut self) {
+        self.0.busy.borrow_mut().remove(&self.1);
+    }
+}

@@ -1,0 +1,203 @@
+//! Two whole shards as the replicas of one chunk, with the test as their network and catalog.
+
+use std::pin::pin;
+
+use futures::future::{Either, select};
+
+use super::deletions::delete;
+use super::*;
+use crate::pace::executor::{simulate, sleep};
+use crate::replica::Outgoing;
+
+const A: NodeId = NodeId(0);
+const B: NodeId = NodeId(1);
+
+struct Node {
+    id: NodeId,
+    disk: SimulatedDisk,
+    shard: Shard<SimulatedDisk>,
+}
+
+impl Node {
+    async fn start(id: NodeId, disk: SimulatedDisk) -> Self {
+        let (shard, _) =
+            Shard::open_on(disk.clone(), ShardOptions { node: id, ..options(&simulated()) }).await.unwrap();
+        Self { id, disk, shard }
+    }
+
+    async fn crash(self) -> Self {
+        drop(self.shard);
+        Self::start(self.id, self.disk.crash()).await
+    }
+
+    /// The values that the node serves when it is made the only replica.
+    async fn values_alone(&self, epoch: u64) -> Vec<i64> {
+        self.shard.open_chunk(led(epoch, &[self.id], &[])).await.unwrap();
+        scanned(&self.shard, Scan { epoch: Epoch(epoch), ..scan_at(1000) }).await.unwrap().0
+    }
+
+    fn sizes(&self) -> ChunkSizes {
+        self.shard.chunk_sizes(CHUNK).unwrap()
+    }
+}
+
+/// The chunk with the first in-sync replica as its primary.
+fn led(epoch: u64, in_sync: &[NodeId], followers: &[NodeId]) -> ChunkSpec {
+    let alone = ReplicaSet::alone(in_sync[0], Epoch(epoch));
+    let replicas = ReplicaSet { in_sync: in_sync.into(), followers: followers.into(), wanted: vec![A, B], ..alone };
+    ChunkSpec { replicas, ..spec(CHUNK, EPOCH, 10) }
+}
+
+/// Carries messages and gives ticks for a while; returns the requests for copies and new epochs.
+async fn exchange(a: &Node, b: &Node) -> Vec<Outgoing> {
+    let mut requests = Vec::new();
+    for (from, to) in [(a, b), (b, a)].repeat(15) {
+        from.shard.tick();
+        for (chunk, outgoing) in from.shard.outgoing().now_or_never().unwrap_or_default() {
+            match outgoing {
+                Outgoing::Message { message, .. } => to.shard.deliver(chunk, from.id, message),
+                request => requests.push(request),
+            }
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    requests
+}
+
+async fn connected<T>(a: &Node, b: &Node, work: impl Future<Output = Result<T, Refusal>>) -> T {
+    futures::join!(work, exchange(a, b)).0.unwrap()
+}
+
+/// A primary and its backup, with the values 0 to 9.
+async fn pair(seed: u64) -> (Node, Node) {
+    let (a, b) = (Node::start(A, SimulatedDisk::new(seed)).await, Node::start(B, SimulatedDisk::new(seed)).await);
+    b.shard.create_chunk(led(1, &[A, B], &[])).await.unwrap();
+    connected(&a, &b, a.shard.create_chunk(led(1, &[A, B], &[]))).await;
+    connected(&a, &b, a.shard.write(write(1, 0..10))).await;
+    (a, b)
+}
+
+#[test]
+fn a_record_that_the_backup_lacks_is_neither_answered_nor_read_nor_flushed() {
+    simulate(1, async {
+        let (a, b) = pair(1).await;
+        let mut written = pin!(a.shard.append(write(2, 10..20)).await.unwrap().acknowledged());
+        sleep(Duration::from_secs(1)).await;
+        a.shard.flush().await.unwrap();
+        assert!(written.as_mut().now_or_never().is_none());
+        assert!(a.shard.begin_read(CHUNK, EPOCH, Ts(99)).now_or_never().is_none());
+        assert_eq!(a.sizes().rows, 10);
+        connected(&a, &b, written).await;
+        assert!(matches!(b.shard.begin_read(CHUNK, EPOCH, Ts(99)).await, Err(Refusal::NotPrimary { .. })));
+        assert_eq!(b.crash().await.values_alone(2).await, up_to(20));
+    });
+}
+
+#[test]
+fn a_tail_that_was_cut_stays_cut_after_flushes_and_crashes() {
+    for seed in 0..8 {
+        simulate(seed, async {
+            let (mut a, b) = pair(seed).await;
+            // The tail spans several log files.
+            for sequence in 2..8 {
+                drop(a.shard.append(write(sequence, 100..15_000)).await.unwrap());
+                sleep(Duration::from_millis(100)).await;
+            }
+            if seed & 1 == 0 {
+                a.shard.flush().await.unwrap();
+            }
+            if seed & 2 == 0 {
+                a = a.crash().await;
+            }
+            a.shard.open_chunk(led(2, &[B, A], &[])).await.unwrap();
+            connected(&b, &a, b.shard.open_chunk(led(2, &[B, A], &[]))).await;
+            connected(&b, &a, b.shard.write(Write { epoch: Epoch(2), ..write(9, 10..20) })).await;
+            if seed & 4 == 0 {
+                a.shard.flush().await.unwrap();
+                assert_eq!(a.shard.status().memtable_bytes, 0);
+            }
+            assert_eq!(a.crash().await.values_alone(3).await, up_to(20), "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn a_backup_follows_compression_and_purges_before_a_column_is_dropped() {
+    simulate(1, async {
+        let (a, b) = pair(1).await;
+        connected(&a, &b, a.shard.compress(CHUNK, EPOCH, CompressionOrder::default())).await;
+        assert_eq!(b.sizes().compressed_rows, 10);
+        connected(&a, &b, a.shard.write(delete(2, 50, (0, 3000)))).await;
+        let mut narrow = led(1, &[A, B], &[]);
+        narrow.schema.version = SchemaVersion(2);
+        narrow.schema.columns.pop();
+        connected(&a, &b, a.shard.open_chunk(narrow)).await;
+        connected(&a, &b, a.shard.decompress(CHUNK, EPOCH)).await;
+        assert_eq!((b.sizes().rows, b.sizes().is_compressed), (6, false));
+    });
+}
+
+/// A primary in epoch 3 with the values 0 to 24, and a follower that has missed most of them.
+async fn left_behind(seed: u64) -> (Node, Node) {
+    let (a, b) = pair(seed).await;
+    b.shard.flush().await.unwrap();
+    a.shard.open_chunk(led(2, &[A], &[])).await.unwrap();
+    a.shard.write(Write { epoch: Epoch(2), ..write(2, 10..30) }).await.unwrap();
+    a.shard.write(Write { epoch: Epoch(2), ..delete(3, 50, (25_000, 29_000)) }).await.unwrap();
+    for node in [&a, &b] {
+        node.shard.open_chunk(led(3, &[A], &[B])).await.unwrap();
+    }
+    assert_eq!(exchange(&a, &b).await, [Outgoing::Copy { to: B, epoch: Epoch(3) }]);
+    (a, b)
+}
+
+#[test]
+fn a_follower_joins_by_a_copy_and_the_log_after_it() {
+    simulate(1, async {
+        let (a, b) = left_behind(1).await;
+        let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
+        a.shard.write(Write { epoch: Epoch(3), snapshot: Ts(60), ..write(4, 25..40) }).await.unwrap();
+        a.shard.compress(CHUNK, Epoch(3), CompressionOrder::default()).await.unwrap();
+        b.shard.receive_chunk(led(3, &[A], &[B]), &copy.manifest, &copy).await.unwrap();
+        let requests = exchange(&a, &b).await;
+        assert!(matches!(&requests[0], Outgoing::Proposal(proposal) if proposal.in_sync == [A, B]));
+        let late = b.shard.receive_chunk(led(3, &[A], &[B]), &copy.manifest, &copy).await;
+        assert!(matches!(late, Err(Refusal::Conflict(_))));
+        let b = b.crash().await;
+        assert_eq!(b.values_alone(4).await, up_to(40), "the logged removal was that of the former replica");
+        b.shard.write(Write { epoch: Epoch(4), ..write(2, 10..30) }).await.unwrap();
+        assert_eq!(b.values_alone(4).await, up_to(40), "the dedupe window came with the copy");
+    });
+}
+
+#[test]
+fn a_power_cut_during_an_arrival_leaves_the_old_replica_none_or_the_copy() {
+    let found = (1..60).map(|cut| {
+        simulate(cut, async {
+            let (a, b) = left_behind(cut).await;
+            let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
+            b.disk.cut_power(cut);
+            let received = b.shard.receive_chunk(led(3, &[A], &[B]), &copy.manifest, &copy).boxed_local();
+            let is_done =
+                matches!(select(received, b.disk.power_lost().boxed_local()).await, Either::Left((Ok(()), _)));
+            let b = b.crash().await;
+            let count = if b.shard.role(CHUNK).is_some() { b.values_alone(4).await.len() } else { 0 };
+            assert!(!is_done || count == 25, "cut {cut}");
+            count as i64
+        })
+    });
+    assert_eq!(counts(&found.collect::<Vec<_>>()).into_keys().collect::<Vec<_>>(), [0, 10, 25]);
+}
+
+#[test]
+fn an_absent_replica_is_never_opened_as_an_empty_one() {
+    simulate(1, async {
+        let a = Node::start(A, SimulatedDisk::new(1)).await;
+        assert_eq!(a.shard.open_chunk(led(1, &[A], &[])).await.unwrap_err().sqlstate(), "XX001");
+        assert!(a.shard.create_chunk(led(1, &[B], &[A])).await.is_err(), "a follower begins with a copy");
+        a.shard.create_chunk(led(1, &[A], &[])).await.unwrap();
+        a.shard.remove_chunk(CHUNK).await.unwrap();
+        assert!(a.shard.create_chunk(led(1, &[A], &[])).await.is_err());
+        assert!(a.crash().await.shard.create_chunk(led(2, &[A], &[])).await.is_err());
+    });
+}

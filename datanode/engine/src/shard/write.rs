@@ -1,0 +1,94 @@
+//! A write: check for a duplicate or a refusal, wait for memory, decode the rows, encode them for the log, append.
+
+use std::rc::Rc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::{max, min};
+use meridian_proto::Refusal;
+use meridian_proto::row_hash::numbers_of_times;
+use meridian_proto::rows::decode_rows;
+
+use super::Shard;
+use super::chunk::{Chunk, ChunkState};
+use super::options::Written;
+use super::pending::Started;
+use super::space::read_only;
+use crate::disk::Disk;
+use crate::memtable;
+use crate::record::AddedRows;
+use crate::replica::{Step, Write, WriteAnswer};
+
+/// Most bytes of rows in one write: what fits into a log record beside its head, and the wire's limit.
+const WRITE_BYTES_MAX: usize = 64 << 20;
+
+/// A write that has passed all checks and has its place in the log. A crash can still take it away.
+pub struct AppendedWrite<D: Disk> {
+    chunk: Rc<Chunk<D>>,
+    started: Started<WriteAnswer>,
+}
+
+impl<D: Disk> Shard<D> {
+    /// Appends rows; they are acknowledged when it returns. A repeated write gets the answer of its original (R10).
+    pub async fn write(&self, write: Write) -> Result<Written, Refusal> {
+        self.append(write).await?.acknowledged().await
+    }
+
+    /// The first half of [`Self::write`], which waits for no disk.
+    pub async fn append(&self, write: Write) -> Result<AppendedWrite<D>, Refusal> {
+        let inner = self.inner();
+        inner.check_alive()?;
+        let chunk = inner.chunk(write.chunk)?;
+        let is_new = chunk.state.borrow().replica.known(&write)?.is_none();
+        if is_new {
+            if write.rows.len() > WRITE_BYTES_MAX {
+                let message = format!("a row of {} bytes is too long, {WRITE_BYTES_MAX} are allowed", write.rows.len());
+                return Err(Refusal::Statement { sqlstate: "54000".to_owned(), message });
+            }
+            if inner.is_read_only() {
+                return Err(read_only());
+            }
+            inner.wait_for_memory(write.transaction, write.rows.len()).await?;
+        }
+        let started = inner.start(&chunk, |state| state.write(&write))?;
+        Ok(AppendedWrite { chunk, started })
+    }
+}
+
+impl<D: Disk> AppendedWrite<D> {
+    #[must_use]
+    pub fn row_count(&self) -> u64 {
+        self.started.answer.row_count
+    }
+
+    pub async fn acknowledged(self) -> Result<Written, Refusal> {
+        let WriteAnswer { commit, row_count } = self.started.finish().await?;
+        // R4: read only now, when the stage is visible. An earlier reader has raised the value, a later one finds the
+        // stage.
+        let max_read = self.chunk.state.borrow().replica.max_read();
+        Ok(Written { commit, max_read, row_count })
+    }
+}
+
+impl<D: Disk> ChunkState<D> {
+    fn write(&mut self, write: &Write) -> Result<Step<WriteAnswer>, Refusal> {
+        // While the write waited for memory, its original or a new schema may have arrived.
+        if let Some(step) = self.replica.known(write)? {
+            return Ok(step);
+        }
+        if write.schema_version != self.schema.version {
+            return Err(Refusal::SchemaVersion { asked: write.schema_version, current: self.schema.version });
+        }
+        let batch = decode_rows(&write.rows, &self.arrow)?;
+        let added = AddedRows::encode(&batch, &write.rows, self.time_range(&batch));
+        let step = self.replica.write(write, added)?;
+        let bytes = memtable::memory_bytes(write.rows.len(), batch.num_columns());
+        self.pending.hold_rows(self.replica.appended(), Some(batch), bytes);
+        Ok(step)
+    }
+
+    fn time_range(&self, batch: &RecordBatch) -> Option<(i64, i64)> {
+        let position = self.schema.columns.iter().position(|column| Some(column.id) == self.sort.time)?;
+        let times = numbers_of_times(batch.column(position)).ok()?;
+        min(&times).zip(max(&times))
+    }
+}

@@ -1,0 +1,171 @@
+//! A gateway's process: snapshots, reads, retries and renewals. Its view lags as far as the rules allow.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+
+use futures::future::join_all;
+use meridian_engine::Settled;
+use meridian_engine::replica::Step;
+use meridian_engine::visibility::View;
+use meridian_proto::{CatalogVersion, ChunkId, Lsn, NodeId, ProducerId, Refusal, Sequence, TransactionId, Ts};
+
+use super::meta::{CATALOG, Catalog, Member};
+use super::node::{Node, elsewhere};
+use super::plant::Plant;
+use super::service::Route;
+use super::store::Row;
+use super::{Cluster, NODES};
+
+/// Attempts of a request before its statement fails.
+const ATTEMPTS_MAX: u64 = 14;
+const RENEW_MS: u64 = 80;
+
+pub struct Gateway {
+    pub(super) member: Member,
+    producer: ProducerId,
+    pub(super) settled: RefCell<Settled>,
+    /// Transactions that a client still works on.
+    pub(super) running: RefCell<BTreeSet<TransactionId>>,
+    cached: Cell<Option<(Ts, CatalogVersion)>>,
+}
+
+/// A statement's timestamp, and the view that it plans with.
+#[derive(Clone)]
+pub struct Snapshot {
+    pub(super) timestamp: Ts,
+    pub(super) view: Rc<Catalog>,
+}
+
+impl Gateway {
+    pub(super) fn start(cluster: &Rc<Cluster>, address: NodeId) -> Rc<Self> {
+        let (member, producer) = (Member::new(cluster, address), ProducerId(cluster.serial()));
+        let gateway = Rc::new(Self {
+            member,
+            producer,
+            settled: RefCell::default(),
+            running: RefCell::default(),
+            cached: Cell::new(None),
+        });
+        gateway.member.process.spawn(Rc::clone(&gateway).renew_loop());
+        gateway
+    }
+
+    pub(super) fn cluster(&self) -> &Rc<Cluster> {
+        &self.member.cluster
+    }
+
+    async fn renew_loop(self: Rc<Self>) {
+        loop {
+            self.member.process.sleep(RENEW_MS).await;
+            for to in NODES {
+                let running = self.running.borrow().clone();
+                self.cluster().tell(self.member.process.address, to, async move |node| {
+                    node.renewals.borrow_mut().extend(running.into_iter().map(|id| (id, node.ticks.get())));
+                });
+            }
+        }
+    }
+
+    pub(super) fn next_identity(&self) -> TransactionId {
+        let mut settled = self.settled.borrow_mut();
+        let sequence = settled.below;
+        settled.below = Sequence(sequence.0 + 1);
+        settled.open.push(sequence);
+        TransactionId { producer: self.producer, sequence }
+    }
+
+    pub async fn snapshot(&self) -> Result<Snapshot, Refusal> {
+        let told = self.cluster().history.borrow().told_upto;
+        let (timestamp, version) = match self.cached.take() {
+            Some(cached) => cached,
+            None => {
+                // No statement has begun without a timestamp, so nothing can be unknown (R25).
+                let fresh = self.member.timestamp().await.map_err(|_| Refusal::Unavailable("no oracle".to_owned()))?;
+                self.cached.set(self.cluster().has(Plant::CachedTimestamp).then_some(fresh));
+                fresh
+            }
+        };
+        assert!(timestamp >= told, "snapshot {timestamp} misses the acknowledged commit at {told}");
+        self.member.catch_up(if self.cluster().has(Plant::StaleView) { CatalogVersion(1) } else { version }).await?;
+        Ok(Snapshot { timestamp, view: self.member.view() })
+    }
+
+    /// Asks a chunk's primary, again and again by the newest route, under the same identity (R25).
+    pub(super) async fn insist<T: Clone + 'static>(
+        &self,
+        chunk: ChunkId,
+        serve: impl AsyncFnOnce(Rc<Node>, Route) -> Result<T, Refusal> + Clone + 'static,
+    ) -> Result<T, Refusal> {
+        for attempt in 1..ATTEMPTS_MAX {
+            match self.member.ask(chunk, serve.clone()).await {
+                Err(refusal) if refusal.is_routing() || matches!(refusal, Refusal::OutcomeUnknown(_)) => {}
+                answer => return answer,
+            }
+            self.member.process.sleep(3 * attempt).await;
+            // Without the meta group the old route is tried again.
+            let _ = self.member.catch_up(CatalogVersion(u64::MAX)).await;
+        }
+        self.member.ask(chunk, serve).await
+    }
+
+    /// Reads one chunk at its primary.
+    pub async fn read(&self, at: &Snapshot, chunk: ChunkId) -> Result<Vec<Row>, Refusal> {
+        let snapshot = at.timestamp;
+        let read = async move |node: Rc<Node>, route| {
+            let (view, lsn) = node.begin_read(route, snapshot).await?;
+            node.scan(chunk, &view, lsn)
+        };
+        Ok(self.note_read(at, chunk, self.insist(chunk, read).await?))
+    }
+
+    /// Reads one chunk at any replica, once that has the position which the primary names (R23).
+    pub async fn read_at(&self, at: &Snapshot, chunk: ChunkId, replica: NodeId) -> Result<Vec<Row>, Refusal> {
+        let snapshot = at.timestamp;
+        let (view, lsn) = match self.cluster().has(Plant::BackupServesReads) {
+            true => (View { snapshot, ..View::default() }, Lsn(0)),
+            false => self.insist(chunk, async move |node, route| node.begin_read(route, snapshot).await).await?,
+        };
+        let rows = self.member.ask_node(replica, async move |node| node.scan(chunk, &view, lsn)).await?;
+        Ok(self.note_read(at, chunk, rows))
+    }
+
+    /// Reads the catalog and all chunks; returns the number of rows in the chunks.
+    pub async fn read_all(&self, at: &Snapshot) -> Result<usize, Refusal> {
+        let defined = at.view.definitions.iter().filter(|(_, commit)| *commit <= at.timestamp);
+        self.note_read(at, CATALOG, defined.map(|(row, _)| *row).collect());
+        // A statement takes a chunk that its view lacks for empty.
+        self.note_read(at, ChunkId(at.view.chunk_count + 1), Vec::new());
+        let reads = join_all(at.view.active().into_iter().map(|chunk| self.read(at, chunk))).await;
+        reads.into_iter().map(|rows| Ok(rows?.len())).sum()
+    }
+
+    /// Counts all rows at a new snapshot.
+    pub async fn count(&self) -> Result<usize, Refusal> {
+        self.read_all(&self.snapshot().await?).await
+    }
+
+    /// Prepares the scan that proves the enforced constraint: fences the chunk and waits for its stages (R17). No
+    /// violating row may commit above the snapshot that the scan then takes.
+    pub async fn prove(&self, chunk: ChunkId) -> Result<(), Refusal> {
+        assert!(self.snapshot().await?.view.is_enforcing(), "a constraint is enforced before it is proven");
+        let drained = async move |node: Rc<Node>, route| {
+            node.serve(route, |of| {
+                if of.replica.state().stages.is_empty() { Ok(Step::Done(())) } else { Err(elsewhere(chunk)) }
+            })
+            .await
+        };
+        self.insist(chunk, drained).await?;
+        let snapshot = self.snapshot().await?;
+        self.read(&snapshot, chunk).await?;
+        self.cluster().count("proofs");
+        self.cluster().history.borrow_mut().proofs.push((chunk, snapshot.timestamp));
+        Ok(())
+    }
+
+    fn note_read(&self, at: &Snapshot, chunk: ChunkId, rows: Vec<Row>) -> Vec<Row> {
+        (!rows.is_empty()).then(|| self.cluster().count("reads"));
+        self.cluster().history.borrow_mut().reads.push((chunk, at.timestamp, rows.clone()));
+        rows
+    }
+}

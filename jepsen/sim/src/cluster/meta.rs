@@ -1,0 +1,253 @@
+//! The meta group as one process: the catalog, the oracle, and the leader's loop around the product's decisions.
+
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use meridian_engine::pace::executor::now;
+use meridian_meta::failover::{self, Greatest, LogEnd};
+use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, TransactionId, Ts};
+
+use super::Cluster;
+use super::network::{META, Process, pass, spawn};
+use super::plant::Plant;
+use super::store::Row;
+
+/// The holder that stands for the catalog (R16). Its rows are the DDL of transactions.
+pub const CATALOG: ChunkId = ChunkId(0);
+/// Silence after which a node counts as dead.
+const DEAD_AFTER: Duration = Duration::from_millis(150);
+
+#[derive(Clone, Default)]
+pub struct Catalog {
+    pub version: CatalogVersion,
+    /// Every version after the first enforces the constraint.
+    pub schema: SchemaVersion,
+    pub chunks: BTreeMap<ChunkId, ReplicaSet>,
+    /// Dropped chunks. They stay in `chunks` until they have passed on their decisions (R14).
+    pub dropped: BTreeSet<ChunkId>,
+    pub chunk_count: u64,
+    pub definitions: Vec<(Row, Ts)>,
+}
+
+/// A node's heartbeat: the epoch and the end of the log of each of its replicas.
+pub type Report = BTreeMap<ChunkId, (Epoch, LogPosition)>;
+
+#[derive(Clone, Default)]
+pub struct Meta {
+    pub catalog: Rc<Catalog>,
+    pub decisions: BTreeMap<TransactionId, Option<Ts>>,
+    timestamp: Ts,
+    /// The state of a leader that does not know of its successor.
+    deposed: Option<(Ts, CatalogVersion)>,
+    incarnations: BTreeMap<NodeId, u64>,
+    heard: BTreeMap<NodeId, (Instant, Report)>,
+    serial: u64,
+}
+
+/// A process with its own view of the catalog.
+pub struct Member {
+    pub cluster: Rc<Cluster>,
+    pub process: Rc<Process>,
+    view: RefCell<Rc<Catalog>>,
+}
+
+/// The replicas of a new chunk; the first one is its primary.
+#[must_use]
+pub fn replicas(nodes: &[NodeId]) -> ReplicaSet {
+    ReplicaSet { in_sync: nodes.into(), wanted: nodes.into(), ..ReplicaSet::alone(nodes[0], Epoch(1)) }
+}
+
+impl Catalog {
+    pub fn active(&self) -> Vec<ChunkId> {
+        self.chunks.keys().copied().filter(|chunk| !self.dropped.contains(chunk)).collect()
+    }
+
+    pub fn is_enforcing(&self) -> bool {
+        self.schema.0 > 0
+    }
+}
+
+impl Meta {
+    /// Restores a backup above everything that the data nodes report (R29); false while too few have reported.
+    pub fn restore(&mut self, backup: &Self, reports: &BTreeMap<NodeId, Greatest>) -> bool {
+        let sets = backup.catalog.chunks.values();
+        let Some(floor) = failover::restored_floor(sets, backup.incarnations.len(), reports) else { return false };
+        let mut catalog = Catalog { version: CatalogVersion(self.catalog.version.0 + 1), ..(*backup.catalog).clone() };
+        catalog.chunks.values_mut().for_each(|set| set.epoch = set.epoch.max(floor.epoch).next());
+        (self.catalog, self.timestamp) = (catalog.into(), backup.timestamp.max(floor.timestamp));
+        true
+    }
+}
+
+impl Cluster {
+    pub(super) fn start_meta(self: &Rc<Self>) {
+        let cluster = Rc::clone(self);
+        spawn(async move {
+            loop {
+                pass(25).await;
+                for chunk in cluster.catalog().chunks.keys() {
+                    let promoted = cluster.change_set(*chunk, |set| failover::promote(set, &cluster.live(*chunk, set)));
+                    promoted.then(|| cluster.count("promotions"));
+                }
+            }
+        });
+    }
+
+    fn live(&self, chunk: ChunkId, set: &ReplicaSet) -> BTreeMap<NodeId, LogPosition> {
+        let end = |(node, (at, report)): (&NodeId, &(Instant, Report))| {
+            let (epoch, end) = report.get(&chunk).copied().unwrap_or_default();
+            let is_current = epoch == set.epoch || !set.suspects.contains(node);
+            (now() - *at < DEAD_AFTER && is_current).then_some((*node, end))
+        };
+        self.meta.borrow().heard.iter().filter_map(end).collect()
+    }
+
+    pub(super) fn catalog(&self) -> Rc<Catalog> {
+        Rc::clone(&self.meta.borrow().catalog)
+    }
+
+    pub(super) fn change<T>(&self, change: impl FnOnce(&mut Catalog) -> T) -> T {
+        let mut meta = self.meta.borrow_mut();
+        let catalog = Rc::make_mut(&mut meta.catalog);
+        catalog.version.0 += 1;
+        change(catalog)
+    }
+
+    pub(super) fn change_set(&self, chunk: ChunkId, decide: impl FnOnce(&ReplicaSet) -> Option<ReplicaSet>) -> bool {
+        let Some(next) = self.catalog().chunks.get(&chunk).and_then(decide) else { return false };
+        self.network.trace(format_args!("chunk {chunk}: {next:?}"));
+        self.change(|catalog| catalog.chunks.insert(chunk, next));
+        self.check_held(chunk);
+        true
+    }
+
+    pub fn create_chunk(&self, set: ReplicaSet) -> ChunkId {
+        self.change(|catalog| {
+            catalog.chunk_count += 1;
+            catalog.chunks.insert(ChunkId(catalog.chunk_count), set);
+            ChunkId(catalog.chunk_count)
+        })
+    }
+
+    pub fn drop_chunk(&self, chunk: ChunkId) {
+        self.count("drops");
+        self.change(|catalog| catalog.dropped.insert(chunk));
+    }
+
+    pub fn move_chunk(&self, chunk: ChunkId, to: &[NodeId]) {
+        self.change_set(chunk, |set| failover::intend(set, to.into())).then(|| self.count("moves"));
+    }
+
+    /// Enforces the constraint on new rows (R18).
+    pub fn alter_table(&self) {
+        self.change(|catalog| catalog.schema.0 += 1);
+    }
+
+    /// Elects another leader, which begins a new window of timestamps. A later call reaches the former one.
+    pub fn change_leader(&self) {
+        let mut meta = self.meta.borrow_mut();
+        meta.deposed = Some((Ts(meta.timestamp.0 + 1), meta.catalog.version));
+        meta.timestamp.0 += 100;
+    }
+
+    fn timestamp(&self) -> Result<(Ts, CatalogVersion), Refusal> {
+        let mut meta = self.meta.borrow_mut();
+        // R1: no quorum confirms a deposed leader.
+        if let Some(stale) = meta.deposed.take_if(|_| self.network.below(8) == 0) {
+            return self
+                .has(Plant::UnconfirmedTimestamp)
+                .then_some(stale)
+                .ok_or(Refusal::Unavailable("deposed".into()));
+        }
+        meta.timestamp.0 += 1;
+        Ok((meta.timestamp, meta.catalog.version))
+    }
+
+    /// A number that was never given before.
+    pub(super) fn serial(&self) -> u64 {
+        let mut meta = self.meta.borrow_mut();
+        meta.serial += 1;
+        meta.serial
+    }
+
+    pub(super) fn register(&self, node: NodeId, incarnation: u64, end: LogEnd) {
+        if self.meta.borrow().incarnations.get(&node) >= Some(&incarnation) {
+            return;
+        }
+        self.meta.borrow_mut().incarnations.insert(node, incarnation);
+        let end = if end == LogEnd::Unreadable && self.has(Plant::RotTakenForTorn) { LogEnd::Whole } else { end };
+        if end != LogEnd::Whole || !self.has(Plant::RestartKeepsEpoch) {
+            for chunk in self.catalog().chunks.keys() {
+                self.change_set(*chunk, |set| failover::restart(set, node, end));
+            }
+        }
+    }
+
+    pub(super) fn hear(&self, node: NodeId, report: Report) {
+        self.meta.borrow_mut().heard.insert(node, (now(), report));
+    }
+
+    pub(super) fn propose(&self, chunk: ChunkId, from: NodeId, proposal: &Proposal) {
+        self.change_set(chunk, |set| {
+            let next = failover::grant(set, from, proposal)?;
+            (next.in_sync.len() > set.in_sync.len()).then(|| self.count("joins"));
+            (next.in_sync.len() < set.in_sync.len()).then(|| self.count("shrinks"));
+            Some(next)
+        });
+    }
+
+    /// Commits a transaction with its DDL in one entry (R16), or aborts it without one.
+    pub(super) fn decide_in_catalog(
+        &self,
+        transaction: TransactionId,
+        definition: Option<Row>,
+    ) -> Result<Option<Ts>, Refusal> {
+        if let Some(known) = self.meta.borrow().decisions.get(&transaction) {
+            return Ok(*known);
+        }
+        let commit = definition.and(Some(self.timestamp()?.0));
+        self.change(|catalog| catalog.definitions.extend(definition.zip(commit)));
+        self.meta.borrow_mut().decisions.insert(transaction, commit);
+        self.history.borrow_mut().decide(transaction, commit);
+        Ok(commit)
+    }
+}
+
+impl Member {
+    pub fn new(cluster: &Rc<Cluster>, address: NodeId) -> Self {
+        Self { cluster: Rc::clone(cluster), process: Process::new(address), view: RefCell::default() }
+    }
+
+    pub fn view(&self) -> Rc<Catalog> {
+        Rc::clone(&self.view.borrow())
+    }
+
+    pub fn learn(&self, view: Rc<Catalog>) {
+        if view.version > self.view().version {
+            self.view.replace(view);
+        }
+    }
+
+    /// Gets a view at least as new as `version` (R2).
+    pub async fn catch_up(&self, version: CatalogVersion) -> Result<(), Refusal> {
+        if self.view().version < version {
+            self.learn(self.ask_meta(|cluster| Ok(cluster.catalog())).await?);
+        }
+        Ok(())
+    }
+
+    pub async fn timestamp(&self) -> Result<(Ts, CatalogVersion), Refusal> {
+        self.ask_meta(|cluster| cluster.timestamp()).await
+    }
+
+    pub async fn ask_meta<T: Clone + 'static>(
+        &self,
+        serve: impl FnOnce(&Cluster) -> Result<T, Refusal> + Clone + 'static,
+    ) -> Result<T, Refusal> {
+        let cluster = Rc::clone(&self.cluster);
+        self.cluster.network.call(&self.process, META, move |reply| reply(serve(&cluster))).await
+    }
+}

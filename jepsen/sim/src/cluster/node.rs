@@ -1,0 +1,323 @@
+//! A data node's process as the owner of replicas: it carries out their effects and follows the catalog.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::sync::Arc;
+
+use futures::channel::oneshot;
+use meridian_engine::SortKey;
+use meridian_engine::locks::LockTable;
+use meridian_engine::pace::Signal;
+use meridian_engine::record::{Body, LogRecord, SpecBody};
+use meridian_engine::replica::{Effect, Message, Outgoing, Replica, ReplicaLimits, Role, Step};
+use meridian_proto::replicas::ReplicaSet;
+use meridian_proto::schema::TableSchema;
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, NodeId, Refusal, SchemaVersion, TableId, TransactionId, Ts};
+
+use super::Cluster;
+use super::meta::Member;
+use super::network::{META, pass};
+use super::plant::Plant;
+use super::store::{Disk, Image, Rows};
+
+/// Limits so small that a run of two seconds meets all of them.
+const LIMITS: ReplicaLimits =
+    ReplicaLimits { lost_ticks: 8, slow_ticks: 12, join_ticks: 2, retained_bytes_max: 4000, message_bytes_max: 600 };
+
+pub struct Node {
+    pub id: NodeId,
+    pub member: Member,
+    pub chunks: RefCell<BTreeMap<ChunkId, Chunk>>,
+    /// Whether the meta group has counted this start. Before that the node acts in no epoch (R3).
+    pub is_registered: Cell<bool>,
+    /// Records that are not durable yet, each with the number of its [`Chunk`].
+    pub unsynced: RefCell<Vec<(u64, LogRecord)>>,
+    appended: Signal,
+    pub ticks: Cell<u64>,
+    /// Tick of each transaction's last renewal, or of the first question about it (R13).
+    pub renewals: RefCell<BTreeMap<TransactionId, u64>>,
+}
+
+pub struct Chunk {
+    /// Number that tells this replica from a former one of the same chunk.
+    number: u64,
+    pub replica: Replica,
+    pub rows: Rows,
+    pub locks: Locks,
+    /// The newest configuration that the replica was given, or will be.
+    opened: (Epoch, SchemaVersion),
+    waiters: Vec<(Lsn, oneshot::Sender<Result<(), Refusal>>)>,
+}
+
+/// Locks of one epoch (R21).
+#[derive(Default)]
+pub struct Locks {
+    pub epoch: Epoch,
+    pub table: LockTable,
+    /// The number of each grant, which a write presents. A lock that was lost and granted again has another one.
+    pub grants: BTreeMap<TransactionId, u64>,
+}
+
+impl Chunk {
+    pub fn image(&self) -> Image {
+        Image { epoch: self.replica.epoch(), state: self.replica.state().into(), rows: self.rows.clone() }
+    }
+}
+
+impl Node {
+    /// Starts from the disk.
+    pub fn recover(cluster: &Rc<Cluster>, id: NodeId) -> Rc<Self> {
+        let node = Rc::new(Self {
+            id,
+            member: Member::new(cluster, id),
+            chunks: RefCell::default(),
+            is_registered: Cell::new(false),
+            unsynced: RefCell::default(),
+            appended: Signal::default(),
+            ticks: Cell::new(0),
+            renewals: RefCell::default(),
+        });
+        let disk = cluster.disks[&id].borrow();
+        disk.images.iter().for_each(|(chunk, image)| node.load(*chunk, image));
+        for record in &disk.log {
+            node.drive(record.chunk, |chunk| chunk.replica.replay(record));
+        }
+        node.chunks.borrow().values().for_each(|chunk| chunk.replica.finish_replay().expect("a log without a gap"));
+        node
+    }
+
+    pub fn cluster(&self) -> &Rc<Cluster> {
+        &self.member.cluster
+    }
+
+    pub fn disk(&self) -> &RefCell<Disk> {
+        &self.cluster().disks[&self.id]
+    }
+
+    pub fn spawn(self: &Rc<Self>, task: impl AsyncFnOnce(Rc<Self>) + 'static) {
+        let node = Rc::clone(self);
+        self.member.process.spawn(async move { task(node).await });
+    }
+
+    /// Gives the replica an input, carries out its effects and applies what is acknowledged.
+    pub fn drive<T>(&self, id: ChunkId, input: impl FnOnce(&mut Chunk) -> T) -> Option<T> {
+        let mut chunks = self.chunks.borrow_mut();
+        let chunk = chunks.get_mut(&id)?;
+        let result = input(chunk);
+        for effect in chunk.replica.take_effects() {
+            match effect {
+                Effect::Log(record) => {
+                    matches!(record.body, Body::Local(_)).then(|| self.cluster().count("cuts"));
+                    self.unsynced.borrow_mut().push((chunk.number, record));
+                    self.appended.raise();
+                }
+                Effect::Refuse { after, refusal } => {
+                    let refused = chunk.waiters.extract_if(.., |(lsn, _)| *lsn > after);
+                    refused.for_each(|(_, waiter)| drop(waiter.send(Err(refusal.clone()))));
+                }
+                Effect::Send(outgoing) => self.send(id, chunk, outgoing),
+            }
+        }
+        while let Some(record) = chunk.replica.acknowledge() {
+            self.apply(chunk, &record);
+        }
+        Some(result)
+    }
+
+    fn apply(&self, chunk: &mut Chunk, record: &LogRecord) {
+        self.cluster().network.trace(format_args!("node {} applies {record:?}", self.id));
+        self.cluster().history.borrow_mut().acknowledge(record);
+        self.cluster().check_held(record.chunk);
+        chunk.rows.apply(&chunk.replica, record);
+        if let Some((transaction, _)) = record.body.outcome() {
+            chunk.locks.table.release(transaction);
+        }
+        chunk.waiters.extract_if(.., |(lsn, _)| *lsn == record.lsn).for_each(|(_, waiter)| drop(waiter.send(Ok(()))));
+    }
+
+    /// Runs a request from its arrival to its answer.
+    pub async fn step<T>(
+        &self,
+        id: ChunkId,
+        step: impl FnOnce(&mut Chunk) -> Result<Step<T>, Refusal>,
+    ) -> Result<T, Refusal> {
+        let (waiter, receiver) = oneshot::channel();
+        match self.drive(id, step).ok_or(elsewhere(id))?? {
+            Step::Done(answer) => Ok(answer),
+            Step::Wait { lsn, answer } => {
+                self.drive(id, |chunk| chunk.waiters.push((lsn, waiter)));
+                receiver.await.unwrap_or(Err(Refusal::OutcomeUnknown("removed".into()))).map(|()| answer)
+            }
+        }
+    }
+
+    fn send(&self, id: ChunkId, chunk: &Chunk, outgoing: Outgoing) {
+        let (cluster, from) = (Rc::clone(self.cluster()), self.id);
+        match outgoing {
+            Outgoing::Message { to, message } => self.send_message(id, to, message),
+            Outgoing::Proposal(proposal) => {
+                self.cluster().network.send(from, META, move || cluster.propose(id, from, &proposal));
+            }
+            Outgoing::Copy { to, .. } => {
+                let image = chunk.image();
+                cluster.tell(from, to, async move |node| node.receive(id, image));
+            }
+        }
+    }
+
+    fn send_message(&self, id: ChunkId, to: NodeId, message: Message) {
+        let (from, version) = (self.id, self.member.view().version);
+        self.cluster().tell(from, to, async move |node| {
+            let missing = matches!(message, Message::Append(_)).then_some(Message::Missing(message.epoch()));
+            if node.catch_up(version).await.is_ok()
+                && node.drive(id, |chunk| chunk.replica.deliver(from, message)).is_none()
+                && let Some(missing) = missing
+            {
+                node.send_message(id, from, missing);
+            }
+        });
+    }
+
+    pub async fn commit_loop(self: Rc<Self>) {
+        loop {
+            let count = self.unsynced.borrow().len();
+            if count == 0 {
+                self.appended.next().await;
+                continue;
+            }
+            let sync_ms = 1 + self.cluster().network.below(3) + self.disk().borrow().slow_ms;
+            pass(sync_ms).await;
+            if self.disk().borrow().is_full {
+                self.refuse_unsynced();
+                continue;
+            }
+            for id in self.write_batch(count) {
+                self.drive(id, |chunk| chunk.replica.synced());
+            }
+        }
+    }
+
+    /// Makes the oldest unsynced records durable; returns the chunk of each.
+    pub fn write_batch(&self, count: usize) -> Vec<ChunkId> {
+        let chunks = self.chunks.borrow();
+        let mut batch: Vec<_> = self.unsynced.borrow_mut().drain(..count).collect();
+        batch.retain(|(number, record)| chunks.get(&record.chunk).is_some_and(|chunk| chunk.number == *number));
+        let ids = batch.iter().map(|(_, record)| record.chunk).collect();
+        let mut disk = self.disk().borrow_mut();
+        disk.last_batch = batch.len();
+        disk.log.extend(batch.into_iter().map(|(_, record)| record));
+        ids
+    }
+
+    fn refuse_unsynced(&self) {
+        let refused: BTreeMap<_, _> = self.unsynced.take().into_iter().map(|(number, of)| (number, of.chunk)).collect();
+        for (number, id) in refused {
+            self.drive(id, |chunk| {
+                if chunk.number == number {
+                    chunk.replica.log_refused(&Refusal::DiskFull(String::new()));
+                    chunk.opened = Default::default();
+                }
+            });
+        }
+    }
+
+    pub async fn catch_up(self: &Rc<Self>, version: CatalogVersion) -> Result<(), Refusal> {
+        if self.member.view().version < version {
+            self.member.catch_up(version).await?;
+            self.follow_view();
+        }
+        Ok(())
+    }
+
+    /// Creates and opens replicas as the node's view says.
+    pub fn follow_view(self: &Rc<Self>) {
+        let view = self.member.view();
+        for (id, set) in &view.chunks {
+            if set.in_sync.contains(&self.id) && !self.chunks.borrow().contains_key(id) {
+                self.install(*id, Image::default());
+            }
+            let (id, schema) = (*id, view.schema);
+            let before = self.drive(id, |chunk| std::mem::replace(&mut chunk.opened, (set.epoch, schema)));
+            if before.is_none_or(|before| before == (set.epoch, schema)) {
+                continue;
+            }
+            let set = set.clone();
+            if set.is_led_by(self.id) && !self.cluster().has(Plant::MaxReadZeroInOffice) {
+                self.spawn(async move |node| node.take_office(id, &set, schema).await);
+            } else {
+                self.configure(id, &set, schema, Ts(0));
+            }
+        }
+    }
+
+    async fn take_office(&self, id: ChunkId, set: &ReplicaSet, schema: SchemaVersion) {
+        while self.drive(id, |chunk| chunk.opened) == Some((set.epoch, schema)) {
+            if let Ok((max_read, _)) = self.member.timestamp().await {
+                return self.configure(id, set, schema, max_read);
+            }
+        }
+    }
+
+    fn configure(&self, id: ChunkId, set: &ReplicaSet, version: SchemaVersion, max_read: Ts) {
+        let schema = TableSchema { version, columns: Vec::new() };
+        let spec = Arc::new(SpecBody { table: TableId(1), schema, sort: SortKey::default() });
+        // A refusal means that a newer epoch has come, or must come.
+        self.drive(id, |chunk| drop(chunk.replica.configure(set, &spec, max_read)));
+    }
+
+    fn receive(self: &Rc<Self>, id: ChunkId, image: Image) {
+        let is_follower = |set: &ReplicaSet| set.epoch == image.epoch && set.followers.contains(&self.id);
+        let accepts = self.drive(id, |chunk| chunk.replica.accepts_copy(image.epoch, Lsn(image.state.lsn)));
+        if self.member.view().chunks.get(&id).is_some_and(is_follower) && accepts != Some(false) {
+            self.cluster().count("copies");
+            self.install(id, image);
+            self.follow_view();
+        }
+    }
+
+    fn install(&self, id: ChunkId, image: Image) {
+        self.disk().borrow_mut().remove(id);
+        self.load(id, &image);
+        self.disk().borrow_mut().flush(id, image);
+    }
+
+    fn load(&self, id: ChunkId, image: &Image) {
+        let chunk = Chunk {
+            number: self.cluster().serial(),
+            replica: Replica::new(id, self.id, LIMITS, image.epoch, image.state.restore()),
+            rows: image.rows.clone(),
+            locks: Locks::default(),
+            opened: Default::default(),
+            waiters: Vec::new(),
+        };
+        self.chunks.borrow_mut().insert(id, chunk);
+    }
+
+    pub fn led_chunks(&self) -> Vec<ChunkId> {
+        self.chunks
+            .borrow()
+            .iter()
+            .filter(|(_, chunk)| chunk.replica.role() == Role::Primary)
+            .map(|(id, _)| *id)
+            .collect()
+    }
+}
+
+impl Cluster {
+    /// Sends a message that runs in whichever process the node has when it arrives.
+    pub(super) fn tell(self: &Rc<Self>, from: NodeId, to: NodeId, task: impl AsyncFnOnce(Rc<Node>) + Clone + 'static) {
+        let cluster = Rc::clone(self);
+        self.network.send(from, to, move || cluster.run_at(to, task));
+    }
+
+    pub(super) fn run_at(&self, node: NodeId, task: impl AsyncFnOnce(Rc<Node>) + 'static) {
+        if let Some(node) = self.node(node).filter(|node| node.is_registered.get()) {
+            node.spawn(task);
+        }
+    }
+}
+
+pub fn elsewhere(chunk: ChunkId) -> Refusal {
+    Refusal::NotPrimary { chunk, known: CatalogVersion(0) }
+}

@@ -1,0 +1,91 @@
+//! Bugs that a run can plant, each a rule of docs/protocol.md left out. The simulation must catch every one.
+
+use meridian_engine::replica::planted::Bug;
+
+macro_rules! plants {
+    ($($(#[$doc:meta])* $name:ident,)*) => {
+        #[derive(Clone, Copy, Debug, PartialEq, Eq)]
+        pub enum Plant {
+            $($(#[$doc])* $name,)*
+        }
+
+        pub const PLANTS: &[Plant] = &[$(Plant::$name,)*];
+    };
+}
+
+plants! {
+    /// R1: a gateway uses a timestamp for a later statement, too.
+    CachedTimestamp,
+    /// R1: a deposed leader of the meta group answers from its old window.
+    UnconfirmedTimestamp,
+    /// R2: a statement uses a view that is older than its timestamp's version.
+    StaleView,
+    /// R2: a node asks a holder by a view that is older than the reader's.
+    QuestionByOldView,
+    /// R3: a restarted node goes on in its epochs.
+    RestartKeepsEpoch,
+    /// R3: a new primary does not wait for its backups.
+    ServeBeforeAligned,
+    /// R3: a new primary does not ask the oracle.
+    MaxReadZeroInOffice,
+    /// R4: the commit timestamp ignores what the participants have served.
+    CommitBeforeLastStage,
+    /// R4: another write is appended between a conflict check and its append.
+    YieldBeforeAppend,
+    /// R5: a reader does not wait for pending records.
+    ReaderSkipsPending,
+    /// R7: a primary does not wait for a replica that it has proposed.
+    NoJointAcknowledgement,
+    /// R8: a backup applies and flushes whatever is durable there.
+    FlushBeforeAcknowledged,
+    /// R10: the dedupe window is one number.
+    HighestSequenceDedupe,
+    /// R12: a reader takes foreign stages for uncommitted.
+    ReaderAsksNobody,
+    /// R14: a dropped chunk leaves without passing on its decisions.
+    DropTheHolder,
+    /// R15: a node deletes a copy on any order.
+    LateCleanUpOrder,
+    /// R16: the DDL and the rows of a transaction commit separately.
+    TwoCommitPoints,
+    /// R17: rows that were checked under an older schema are accepted after the proof.
+    ProofWithoutFence,
+    /// R19: a deletion is logged before the outcome by which it saw its rows.
+    OutcomeNotLogged,
+    /// R21: a write is accepted although the lock on its key was lost.
+    LostLockIgnored,
+    /// R24: a snapshot below the horizon is served.
+    CollectedVersionRead,
+    /// R25: an unanswered write is repeated as a new transaction.
+    RepeatUnderNewIdentity,
+    /// R27: an unreadable end of a log counts as torn.
+    RotTakenForTorn,
+    /// R28: a backup answers a read without the primary.
+    BackupServesReads,
+}
+
+impl Plant {
+    #[must_use]
+    pub fn named(name: &str) -> Option<Self> {
+        PLANTS.iter().copied().find(|plant| format!("{plant:?}") == name)
+    }
+
+    /// Whether this build has the bug: those within the replica core need debug assertions.
+    #[must_use]
+    pub fn is_built_in(self) -> bool {
+        cfg!(debug_assertions) || self.in_core().is_none()
+    }
+
+    pub(super) fn in_core(self) -> Option<Bug> {
+        Some(match self {
+            Self::RestartKeepsEpoch => Bug::EpochReused,
+            Self::ServeBeforeAligned => Bug::ServesUnaligned,
+            Self::YieldBeforeAppend => Bug::ConflictCheckedEarly,
+            Self::NoJointAcknowledgement => Bug::JoinerIgnored,
+            Self::FlushBeforeAcknowledged => Bug::AppliesUnacknowledged,
+            Self::HighestSequenceDedupe => Bug::HighestSequence,
+            Self::CollectedVersionRead => Bug::HorizonIgnored,
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,142 @@
+//! A replica's rows and a node's disk, reduced to what the protocol can tell apart.
+
+use std::collections::BTreeMap;
+
+use meridian_engine::deletion::Origin;
+use meridian_engine::manifest::StateV3;
+use meridian_engine::record::{AddedRows, Body, LogRecord};
+use meridian_engine::replica::Replica;
+use meridian_engine::visibility::{Outcome, View};
+use meridian_meta::failover::LogEnd;
+use meridian_proto::replicas::LogPosition;
+use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, TransactionId, Ts};
+
+/// A row. Its number is unique, and serves as its time and its hash.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Row {
+    pub number: u32,
+    /// Unique key within the chunk; 0: none.
+    pub key: u8,
+    /// Whether the row breaks the constraint that a run may add.
+    pub is_violating: bool,
+}
+
+#[derive(Clone, Default)]
+pub struct Rows(Vec<Version>);
+
+#[derive(Clone)]
+struct Version {
+    row: Row,
+    transaction: TransactionId,
+    command: CommandId,
+    commit: Option<Ts>,
+    /// Deletions that hit the row. Like a segment's bitmaps, they are matched once.
+    hits: Vec<Lsn>,
+}
+
+/// A manifest with its segments.
+#[derive(Clone, Default)]
+pub struct Image {
+    pub epoch: Epoch,
+    pub state: StateV3,
+    pub rows: Rows,
+}
+
+#[derive(Default)]
+pub struct Disk {
+    pub images: BTreeMap<ChunkId, Image>,
+    pub log: Vec<LogRecord>,
+    /// Records in the last batch of the log.
+    pub last_batch: usize,
+    /// Damage that the meta group has not learned of yet.
+    pub damage: Option<LogEnd>,
+    pub is_full: bool,
+    /// Extra time of each sync.
+    pub slow_ms: u64,
+}
+
+impl Row {
+    pub fn added(self) -> AddedRows {
+        let bytes = [&self.number.to_le_bytes()[..], &[self.key, self.is_violating.into()]].concat().into();
+        AddedRows { count: 1, time: Some((self.number.into(), self.number.into())), is_light: false, bytes }
+    }
+
+    fn of(added: &AddedRows) -> Option<Self> {
+        let [number @ .., key, is_violating] = *added.bytes.first_chunk::<6>()?;
+        Some(Self { number: u32::from_le_bytes(number), key, is_violating: is_violating == 1 })
+    }
+}
+
+impl Rows {
+    /// Applies the record that the replica has just acknowledged.
+    pub fn apply(&mut self, replica: &Replica, record: &LogRecord) {
+        if let Some((lsn, deletion)) = replica.state().deletions.last().filter(|(lsn, _)| *lsn == record.lsn) {
+            let is_named = |row: Row| deletion.rows.hashes.iter().flatten().any(|hash| *hash == u128::from(row.number));
+            let was_seen = |of: &Version| deletion.saw(Origin::Stage(of.transaction, of.command, of.commit));
+            self.0.iter_mut().filter(|of| is_named(of.row) && was_seen(of)).for_each(|of| of.hits.push(*lsn));
+        }
+        match (&record.body, record.body.outcome()) {
+            (Body::Rows(rows), _) => {
+                let (transaction, command, commit) = (rows.transaction, rows.command, rows.standing.commit());
+                self.0.extend(Row::of(&rows.added).map(|row| Version {
+                    row,
+                    transaction,
+                    command,
+                    commit,
+                    hits: Vec::new(),
+                }));
+            }
+            (Body::Undo { transaction, from }, _) => {
+                self.0.retain(|of| of.transaction != *transaction || of.command < *from)
+            }
+            (_, Some((id, None))) => self.0.retain(|of| of.transaction != id),
+            (_, Some((id, commit))) => {
+                self.0.iter_mut().filter(|of| of.transaction == id).for_each(|of| of.commit = commit)
+            }
+            (_, None) => {}
+        }
+    }
+
+    pub fn visible(&self, replica: &Replica, view: &View) -> Vec<Row> {
+        let hides = |hit: &Lsn| replica.state().deletions.iter().any(|(lsn, of)| lsn == hit && of.is_seen(view));
+        let is_visible = |of: &&Version| {
+            let outcome = of.commit.map_or(Outcome::Undecided, Outcome::Committed);
+            view.sees_stage(of.transaction, of.command, outcome) && !of.hits.iter().any(hides)
+        };
+        self.0.iter().filter(is_visible).map(|of| of.row).collect()
+    }
+
+    /// Removes the rows of all committed deletions (R24).
+    pub fn purge(&mut self, replica: &mut Replica) {
+        let committed = replica.state().deletions.iter().filter_map(|(lsn, of)| Some((*lsn, of.commit()?)));
+        let purged: BTreeMap<Lsn, Ts> = committed.collect();
+        replica.raise_horizon(purged.values().max().copied().unwrap_or_default());
+        self.0.retain(|of| !of.hits.iter().any(|hit| purged.contains_key(hit)));
+        replica.forget_deletions(|lsn| purged.contains_key(&lsn));
+    }
+}
+
+impl Disk {
+    pub fn holds(&self, chunk: ChunkId, position: LogPosition) -> bool {
+        let is_flushed = self.images.get(&chunk).is_some_and(|image| image.state.lsn >= position.lsn.0);
+        let last = self.log.iter().rfind(|record| {
+            let is_cut = matches!(record.body, Body::Local(_));
+            record.chunk == chunk && record.lsn.0 + u64::from(is_cut) <= position.lsn.0
+        });
+        is_flushed || last.is_some_and(|record| record.position() == position)
+    }
+
+    /// Stores an image, and releases the beginning of the log that images cover.
+    pub fn flush(&mut self, chunk: ChunkId, image: Image) {
+        self.images.insert(chunk, image);
+        let is_covered = |of: &&LogRecord| self.images.get(&of.chunk).is_some_and(|image| image.state.lsn >= of.lsn.0);
+        let count = self.log.iter().take_while(is_covered).count();
+        self.log.drain(..count);
+    }
+
+    pub fn remove(&mut self, chunk: ChunkId) {
+        self.images.remove(&chunk);
+        self.log.retain(|record| record.chunk != chunk);
+        self.last_batch = 0;
+    }
+}

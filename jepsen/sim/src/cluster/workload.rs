@@ -1,0 +1,249 @@
+//! A random run: clients on both gateways, and a nemesis. Each seed enables a few kinds of faults, because a bug often
+//! needs one kind several times in a row.
+
+use std::rc::Rc;
+
+use futures::future::join_all;
+use meridian_meta::failover::{self, LogEnd};
+use meridian_proto::replicas::ReplicaSet;
+use meridian_proto::{ChunkId, NodeId, Refusal};
+
+use super::faults::Crash;
+use super::gateway::Gateway;
+use super::history::Summary;
+use super::meta::replicas;
+use super::network::{Link, META, pass};
+use super::plant::Plant;
+use super::transaction::Statement::{self, Delete, Insert, InsertAndUndo, Update, Upsert};
+use super::{Cluster, GATEWAYS, NODES, play};
+
+const CHUNKS: usize = 3;
+const CLIENTS: usize = 3;
+const FAULTS: usize = 12;
+/// Time within which the faults begin.
+const RUN_MS: u64 = 1500;
+const STATEMENTS: [Statement; 8] = [Insert, Insert, InsertAndUndo, Update, Update, Delete, Upsert(1), Upsert(2)];
+
+#[derive(Clone, Copy, Debug)]
+enum Fault {
+    Crash,
+    PowerCut,
+    DiskLoss,
+    SlowDisk,
+    FullDisk,
+    LostGateway,
+    Pause,
+    ClockDrift,
+    Isolation,
+    OneWay,
+    Flapping,
+    LaggingViews,
+    LeaderChange,
+    Move,
+    Drop,
+    Purge,
+    Constraint,
+}
+
+const KINDS: [Fault; 17] = [
+    Fault::Crash,
+    Fault::PowerCut,
+    Fault::DiskLoss,
+    Fault::SlowDisk,
+    Fault::FullDisk,
+    Fault::LostGateway,
+    Fault::Pause,
+    Fault::ClockDrift,
+    Fault::Isolation,
+    Fault::OneWay,
+    Fault::Flapping,
+    Fault::LaggingViews,
+    Fault::LeaderChange,
+    Fault::Move,
+    Fault::Drop,
+    Fault::Purge,
+    Fault::Constraint,
+];
+
+/// Runs one seed.
+pub fn run(seed: u64, plant: Option<Plant>) -> Result<Summary, String> {
+    play(seed, plant, async |cluster| {
+        let network = &cluster.network;
+        network.noise.set(network.pick(&[0, 3, 10, 30]));
+        (0..CHUNKS).for_each(|_| cluster.create_any_chunk());
+        GATEWAYS.into_iter().for_each(|address| cluster.start_clients(address));
+        let kinds: Vec<Fault> = (0..2 + network.below(6)).map(|_| network.pick(&KINDS)).collect();
+        let strike = async |_| {
+            pass(network.below(RUN_MS)).await;
+            cluster.strike(network.pick(&kinds)).await;
+        };
+        join_all((0..FAULTS).map(strike)).await;
+    })
+}
+
+impl Cluster {
+    async fn strike(self: &Rc<Self>, fault: Fault) {
+        let network = &self.network;
+        let (node, gateway, chunk) = (network.pick(&NODES), network.pick(&GATEWAYS), self.any_chunk());
+        let (process, other) =
+            (self.process(network.pick(&[node, node, gateway])), network.pick(&[META, gateway, network.pick(&NODES)]));
+        let (link, ms) = (network.pick(&[(node, other), (other, node)]), network.below(network.pick(&[20, 500, 500])));
+        network.trace(format_args!("{fault:?} for {ms} ms: node {node}, link {link:?}, chunk {chunk}"));
+        match fault {
+            Fault::Crash => self.restart(node, ms).await,
+            Fault::PowerCut => drop(join_all(NODES.map(|node| self.restart(node, network.below(ms + 1)))).await),
+            Fault::DiskLoss => during(ms, |is_on| if is_on { self.lose_disk(node) } else { self.start(node) }).await,
+            Fault::SlowDisk => during(ms, |is_on| self.slow_disk(node, if is_on { ms } else { 0 })).await,
+            Fault::FullDisk => during(ms, |is_on| self.fill_disk(node, is_on)).await,
+            Fault::LostGateway => {
+                self.restart(gateway, 0).await;
+                self.start_clients(gateway);
+            }
+            Fault::Pause => {
+                during(ms, |is_on| process.iter().for_each(|of| if is_on { of.pause() } else { of.resume() })).await
+            }
+            Fault::ClockDrift => process.iter().for_each(|of| of.millisecond_us.set(network.pick(&[300, 900, 3000]))),
+            Fault::Isolation => during(ms, |is_on| if is_on { self.isolate(node) } else { network.mend_all() }).await,
+            Fault::OneWay => self.break_links(&[link], network.pick(&[Link::Cut, Link::Slow(ms)]), ms).await,
+            Fault::Flapping => {
+                for _ in 0..4 {
+                    self.break_links(&[(node, other), (other, node)], Link::Cut, ms / 3).await;
+                    pass(ms / 20).await;
+                }
+            }
+            Fault::LaggingViews => {
+                let links = [(node, META), (META, node), (META, network.pick(&NODES))];
+                self.break_links(&links, Link::Slow(ms), ms).await;
+            }
+            Fault::LeaderChange => self.change_leader(),
+            Fault::Move => self.move_chunk(chunk, &self.any_nodes()),
+            Fault::Drop => {
+                self.drop_chunk(chunk);
+                self.create_any_chunk();
+            }
+            Fault::Purge => self.purge(node),
+            Fault::Constraint => self.alter_table(),
+        }
+    }
+
+    async fn restart(self: &Rc<Self>, address: NodeId, down_ms: u64) {
+        self.crash(address, self.network.pick(&[Crash::LostTail, Crash::KeptTail, Crash::TornTail]));
+        if down_ms > 0 {
+            pass(down_ms).await;
+        }
+        self.start(address);
+    }
+
+    /// Takes synced records from a node, if the promise covers that: every chunk has another sound in-sync replica.
+    fn lose_disk(&self, node: NodeId) {
+        let catalog = self.catalog();
+        let survives = |set: &ReplicaSet| {
+            set.in_sync
+                .iter()
+                .any(|of| *of != node && !set.suspects.contains(of) && self.disks[of].borrow().damage.is_none())
+        };
+        if catalog.chunks.values().all(survives) {
+            self.count("lost disks");
+            self.crash(node, self.network.pick(&[Crash::RottenTail, Crash::EmptyDisk]));
+            // A proposal under way could make the node the only in-sync replica after all. A new epoch voids it.
+            for chunk in catalog.chunks.iter().filter(|(_, set)| set.primary == node).map(|(chunk, _)| *chunk) {
+                self.change_set(chunk, |set| failover::restart(set, node, LogEnd::Whole));
+            }
+        }
+    }
+
+    async fn break_links(&self, links: &[(NodeId, NodeId)], link: Link, ms: u64) {
+        links.iter().for_each(|(from, to)| self.network.set(*from, *to, link));
+        pass(ms).await;
+        links.iter().for_each(|(from, to)| self.network.mend(*from, *to));
+    }
+
+    fn any_chunk(&self) -> ChunkId {
+        self.network.pick(&self.catalog().active())
+    }
+
+    fn any_nodes(&self) -> Vec<NodeId> {
+        let (first, count) = (self.network.below(4) as usize, self.network.pick(&[1, 2, 2, 3, 3]));
+        NODES.into_iter().cycle().skip(first).take(count).collect()
+    }
+
+    fn create_any_chunk(&self) {
+        let mut set = replicas(&self.any_nodes());
+        // A node that has lost its disk leaves every in-sync set when it registers.
+        while set.in_sync.iter().any(|node| self.disks[node].borrow().damage == Some(LogEnd::Lost)) {
+            set = replicas(&self.any_nodes());
+        }
+        set.in_sync_min = set.in_sync.len().min(self.network.pick(&[1, 1, 2]));
+        if self.network.below(5) == 0 {
+            // A reference table: all other nodes follow its log.
+            set.followers = NODES.into_iter().filter(|node| !set.in_sync.contains(node)).collect();
+        }
+        self.create_chunk(set);
+    }
+
+    fn start_clients(&self, address: NodeId) {
+        for gateway in std::iter::repeat_n(self.gateway(address), CLIENTS) {
+            Rc::clone(&gateway.member.process).spawn(async move {
+                loop {
+                    gateway.think().await;
+                    // A statement may fail. The history checks those that do not.
+                    let _ = gateway.act().await;
+                }
+            });
+        }
+    }
+}
+
+impl Gateway {
+    async fn act(self: &Rc<Self>) -> Result<(), Refusal> {
+        let (network, chunk) = (&self.cluster().network, self.cluster().any_chunk());
+        match network.below(12) {
+            0..=2 => _ = self.execute(chunk, network.pick(&STATEMENTS)).await,
+            3..=6 => self.transact().await,
+            7 => _ = self.read_at(&self.snapshot().await?, chunk, network.pick(&NODES)).await?,
+            8 if self.member.view().is_enforcing() => self.prove(chunk).await?,
+            _ => {
+                // The snapshot may be held over a failover.
+                let snapshot = self.snapshot().await?;
+                self.read_all(&snapshot).await?;
+                self.think().await;
+                self.read(&snapshot, chunk).await?;
+            }
+        }
+        Ok(())
+    }
+
+    async fn transact(self: &Rc<Self>) {
+        let (network, mut transaction) = (&self.cluster().network, self.begin());
+        if network.below(10) == 0 {
+            transaction.define();
+        }
+        let mut chunks = self.cluster().catalog().active();
+        chunks.rotate_left(network.below(CHUNKS as u64) as usize);
+        let mut is_well = true;
+        for chunk in chunks.into_iter().take(network.pick(&[1, 2, 2, 3])) {
+            let statement = network.pick(&STATEMENTS);
+            for _ in 0..if statement == Insert { 1 + network.below(2) } else { 1 } {
+                is_well = is_well && transaction.run(chunk, statement).await.is_ok();
+            }
+        }
+        self.think().await;
+        if network.below(8) == 0 {
+            // The coordinator is lost between the decision and its messages to the participants.
+            let _ = transaction.decide(is_well).await;
+        } else {
+            transaction.end(is_well && network.below(8) != 0).await;
+        }
+    }
+
+    async fn think(&self) {
+        let network = &self.cluster().network;
+        self.member.process.sleep(1 + network.below(network.pick(&[5, 20, 20, 20, 200]))).await;
+    }
+}
+
+async fn during(ms: u64, switch: impl Fn(bool)) {
+    switch(true);
+    pass(ms).await;
+    switch(false);
+}
