@@ -8,8 +8,12 @@ use tokio::time::Instant;
 
 use crate::bridge::Lane;
 use crate::locks::{Locked, Wanted};
+use crate::office::Seat;
 use crate::request::LockCall;
 use crate::service::Inner;
+
+/// Interval at which a lock on a whole chunk looks whether its stages are decided.
+const STAGES_PAUSE: Duration = Duration::from_millis(5);
 
 /// Longest wait for locked rows by a write that is a whole transaction.
 const ROWS_WAIT: Duration = Duration::from_secs(10);
@@ -19,12 +23,15 @@ impl Inner {
         let seat = self.seat(call.version, call.chunk).await?;
         let (chunk, transaction) = (call.chunk, call.transaction);
         let deadline = Instant::now() + call.wait;
-        match self.locks.acquire(chunk.chunk, transaction, &call.wanted, call.has_locks, deadline).await? {
-            Locked::Yes => {}
-            Locked::Busy(holders) => {
-                let holders = holders.into_iter().map(Into::into).collect();
-                return Ok(wire::LockResponse { is_locked: false, holders });
-            }
+        // The stages are awaited first: their transactions may need further locks to finish.
+        let mut locked =
+            if call.wanted.all { self.wait_for_stages(&seat, transaction, deadline).await? } else { Locked::Yes };
+        if locked == Locked::Yes {
+            locked = self.locks.acquire(chunk.chunk, transaction, &call.wanted, call.has_locks, deadline).await?;
+        }
+        if let Locked::Busy(holders) = locked {
+            let holders = holders.into_iter().map(Into::into).collect();
+            return Ok(wire::LockResponse { is_locked: false, holders });
         }
         if let Some((rows, snapshot)) = call.rows {
             let check = move |shard: Shard| async move {
@@ -33,6 +40,27 @@ impl Inner {
             seat.shard.call(Lane::Write, check).await?;
         }
         Ok(wire::LockResponse { is_locked: true, holders: Vec::new() })
+    }
+
+    /// Waits for the other transactions that have a stage in the chunk now. Inserts into a table without keys hold no
+    /// locks, but a schema change must see their rows (R17).
+    async fn wait_for_stages(&self, seat: &Seat, own: TransactionId, deadline: Instant) -> Result<Locked, Refusal> {
+        let staged = || async {
+            let stages = seat.shard.call(Lane::Write, |shard: Shard| async move { Ok(shard.open_stages()) }).await?;
+            let others = stages.into_iter().filter(|stage| stage.chunk == seat.chunk.id && stage.transaction != own);
+            Ok::<Vec<_>, Refusal>(others.map(|stage| stage.transaction).collect())
+        };
+        let mut awaited = staged().await?;
+        while !awaited.is_empty() {
+            if Instant::now() >= deadline {
+                return Ok(Locked::Busy(awaited));
+            }
+            let _waiting = self.locks.note_wait(own, awaited.clone());
+            tokio::time::sleep(STAGES_PAUSE).await;
+            let left = staged().await?;
+            awaited.retain(|transaction| left.contains(transaction));
+        }
+        Ok(Locked::Yes)
     }
 
     /// Waits for other transactions' locks on the rows that a write deletes. Only a write that is a whole transaction

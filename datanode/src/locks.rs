@@ -24,7 +24,7 @@ pub enum Locked {
 }
 
 /// Removes a waiting transaction's entry when dropped, even if the wait is canceled.
-struct Waiting<'a> {
+pub struct Waiting<'a> {
     locks: &'a Locks,
     transaction: TransactionId,
 }
@@ -46,9 +46,7 @@ impl Locks {
         deadline: Instant,
     ) -> Result<Locked, Refusal> {
         if has_locks && !self.lock().knows(transaction) {
-            return Err(Refusal::Conflict(
-                "a data node was started again and knows no more what was locked".to_owned(),
-            ));
+            return Err(Refusal::Aborted("a data node has restarted and lost its locks".to_owned()));
         }
         let take = |table: &mut LockTable| table.acquire(chunk, transaction, wanted, Instant::now().into_std());
         Ok(self.wait_until(transaction, deadline, take).await.map_or_else(Locked::Busy, |()| Locked::Yes))
@@ -88,6 +86,12 @@ impl Locks {
             // Either locks were released or the deadline has passed. Both are a reason to try again.
             let _ = tokio::time::timeout_at(deadline, released).await;
         }
+    }
+
+    /// Shows the search for deadlocks a wait for something else than a lock, until the result is dropped.
+    pub fn note_wait(&self, transaction: TransactionId, others: Vec<TransactionId>) -> Waiting<'_> {
+        self.lock().note_wait(transaction, others);
+        Waiting { locks: self, transaction }
     }
 
     pub fn release(&self, transaction: TransactionId) {

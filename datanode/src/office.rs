@@ -135,10 +135,10 @@ impl Office {
         if chunk.primary != self.node {
             return Err(elsewhere());
         }
-        let table = view.table(chunk.table).ok_or_else(elsewhere)?;
+        let table = view.stored_table(chunk.table).ok_or_else(elsewhere)?;
         let (_, shard) = view.shard_of(chunk).ok_or_else(elsewhere)?;
         let shard = self.shards.get(usize::from(shard.0)).ok_or_else(elsewhere)?;
-        Ok(Seat { chunk: Arc::clone(chunk), table: Arc::clone(table), shard: shard.clone() })
+        Ok(Seat { chunk: Arc::clone(chunk), table, shard: shard.clone() })
     }
 
     /// Takes office for the chunk, unless this process already has in this epoch and with this schema.

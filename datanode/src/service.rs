@@ -219,6 +219,24 @@ impl DataNodeService for Service {
 
 #[tonic::async_trait]
 impl LocalDataNode for Service {
+    async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Refusal> {
+        self.0.decide(DecideCall::try_from(request)?).await
+    }
+
+    async fn resolve(&self, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Refusal> {
+        self.0.resolve(ResolveCall::try_from(request)?).await.map(|()| wire::ResolveResponse {})
+    }
+
+    async fn lock(&self, request: wire::LockRequest) -> Result<wire::LockResponse, Refusal> {
+        self.0.lock(LockCall::try_from(request)?).await
+    }
+
+    fn unlock(&self, transactions: Vec<wire::Transaction>) -> Result<(), Refusal> {
+        let named = transactions.into_iter().map(|named| transaction(Some(named)));
+        self.0.unlock(named.collect::<Result<Vec<_>, _>>()?);
+        Ok(())
+    }
+
     async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal> {
         self.0.write(WriteCall::try_from(request)?).await
     }

@@ -20,6 +20,7 @@ mod tables;
 #[cfg(test)]
 mod tests;
 mod validate;
+mod workspaces;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -30,9 +31,12 @@ use meridian_proto::catalog::{
 };
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::job::{FIRST_JOB, Job};
-use meridian_proto::object::Object;
+use meridian_proto::object::{Comment, Object};
 use meridian_proto::role::{Access, Role};
-use meridian_proto::{CatalogVersion, ChunkId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts};
+use meridian_proto::workspace::Workspace;
+use meridian_proto::{
+    CatalogVersion, ChunkId, ColumnId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts,
+};
 use proposals::Proposals;
 pub use proposals::{Answer, Proposal};
 pub use settings::REPLICATION_FACTOR_DEFAULT;
@@ -64,6 +68,8 @@ pub struct Catalog {
     /// Owners and grants by the object's oid; absent while they are the initial ones.
     access: BTreeMap<u32, Arc<Access>>,
     jobs: BTreeMap<JobId, Arc<Job>>,
+    workspaces: BTreeMap<u32, Arc<Workspace>>,
+    comments: BTreeMap<(u32, ColumnId), Arc<Comment>>,
     /// Upper end of the timestamps that may have been given out.
     oracle_upto: Ts,
     proposals: Proposals,
@@ -107,9 +113,11 @@ impl Catalog {
         assert!(version > self.version, "entry {index} is applied after version {}", self.version);
         let changed_before = std::mem::take(&mut self.changed);
         let outcome = match command {
+            command if self.concerns_workspaces(&command) => self.apply_guarded(version, command),
             Command::Batch(commands) => self.apply_batch(version, commands),
             command => self.apply_one(version, command),
         };
+        self.drop_stray_comments();
         // A batch that was rolled back and a command without effect do not change the version.
         if !self.changed.is_empty() {
             self.version = version;
@@ -124,12 +132,14 @@ impl Catalog {
         let before = self.clone();
         let mut created = Vec::new();
         let apply = |mut command: Command| {
-            constraints::name_created(&mut command, &created);
             if let Command::CreateObject { object, .. } = &mut command {
                 objects::name_created_owner(object, &created);
             }
-            if let Command::CreateJob(job) = &mut command {
-                jobs::name_created_table(job, &created);
+            if let Command::AlterTable { table, from } = &mut command
+                && let Some(now) = self.tables.get(&table.id)
+                && (from.0 == 0 || before.tables.get(&table.id).is_some_and(|was| was.schema.version == *from))
+            {
+                *from = now.schema.version;
             }
             let name = match &command {
                 Command::CreateTable(create) => Some((create.namespace.clone(), create.name.clone())),
@@ -140,7 +150,7 @@ impl Catalog {
             Ok(reply)
         };
         let replies: Result<Vec<_>, _> = commands.into_iter().map(apply).collect();
-        match replies {
+        match replies.and_then(|replies| self.check_changed_keys().map(|()| replies)) {
             Ok(replies) => Ok(Reply::Batch(replies)),
             Err(refusal) => {
                 *self = before;
@@ -191,7 +201,15 @@ impl Catalog {
             Command::FinishJob { id, run, at, next_start, failure } => {
                 self.finish_job(id, run, at, next_start, failure)
             }
-            Command::Batch(_) => Err(Refusal::Protocol("a batch within a batch".to_owned())),
+            Command::OpenWorkspace { node } => self.open_workspace(node),
+            Command::AllocateOids { count } => self.allocate_oids(count),
+            Command::SetComment(comment) => {
+                self.put_comment(comment);
+                Ok(Reply::Done)
+            }
+            Command::Workspace { .. } | Command::Batch(_) => {
+                Err(Refusal::Protocol("a batch within a batch".to_owned()))
+            }
         }
     }
 
@@ -257,6 +275,8 @@ impl Catalog {
             NounKey::Object(oid) => Noun::Object(Object::clone(self.objects.get(oid)?)),
             NounKey::Role(id) => Noun::Role(Role::clone(self.roles.get(id)?)),
             NounKey::Access(object) => Noun::Access(Access::clone(self.access.get(object)?)),
+            NounKey::Workspace(oid) => Noun::Workspace(Workspace::clone(self.workspaces.get(oid)?)),
+            NounKey::Comment(object, column) => Noun::Comment(Comment::clone(self.comments.get(&(*object, *column))?)),
             NounKey::Job(id) => Noun::Job(Job::clone(self.jobs.get(id)?)),
         })
     }
@@ -273,6 +293,8 @@ impl Catalog {
             .chain(self.objects.values().map(|object| Noun::Object(Object::clone(object))))
             .chain(self.roles.values().map(|role| Noun::Role(Role::clone(role))))
             .chain(self.access.values().map(|access| Noun::Access(Access::clone(access))))
+            .chain(self.workspaces.values().map(|workspace| Noun::Workspace(Workspace::clone(workspace))))
+            .chain(self.comments.values().map(|comment| Noun::Comment(Comment::clone(comment))))
             .chain(self.jobs.values().map(|job| Noun::Job(Job::clone(job))))
             .collect();
         CatalogDelta { from: CatalogVersion(0), to: self.version, changed, removed: Vec::new() }
@@ -281,6 +303,13 @@ impl Catalog {
     /// Keys of the objects that were created, changed or removed since the last call.
     pub fn take_changed(&mut self) -> Vec<NounKey> {
         std::mem::take(&mut self.changed).into_iter().collect()
+    }
+
+    fn allocate_oids(&mut self, count: u32) -> Outcome {
+        let first = self.counters.oid + 1;
+        let last = self.counters.oid.checked_add(count).filter(|last| *last < u32::MAX / 2);
+        self.counters.oid = last.ok_or_else(|| Refusal::catalog("54000", "there are no OIDs left"))?;
+        Ok(Reply::Oid(first))
     }
 
     fn next_oid(&mut self) -> u32 {

@@ -12,6 +12,7 @@ use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::{Command, JoinNode, Reply};
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::wire::meta_server::Meta;
+use meridian_proto::workspace::WorkspaceStep;
 use meridian_proto::{
     CatalogVersion, ClusterId, Incarnation, NodeId, ProducerId, Refusal, Sequence, StartMark, Ts, WIRE_VERSION, wire,
 };
@@ -533,7 +534,7 @@ fn takes_space(command: &Command) -> bool {
         | Command::ChangeAccess { .. }
         | Command::CreateJob(_)
         | Command::AlterJob(_)
-        | Command::SetSetting { .. } => true,
+        | Command::OpenWorkspace { .. } | Command::AllocateOids { .. } | Command::SetComment(_) | Command::SetSetting { .. } => true, Command::Workspace { step, .. } => matches!(step, WorkspaceStep::Claim(_) | WorkspaceStep::Prepare { .. }),
         Command::Batch(commands) => commands.iter().any(takes_space),
         Command::DropTable { .. }
         | Command::StartNode { .. }

@@ -340,7 +340,8 @@ fn key_of_constants(
     push_text(&mut key, format.time_zone.name());
     key.extend([format.date_style.form as u8, format.date_style.order as u8]);
     key.extend(format.extra_float_digits.to_le_bytes());
-    let flags = [format.bytea_output == ByteaOutput::Hex, catalog.searches_public, catalog.leaves];
+    let flags = [format.bytea_output == ByteaOutput::Hex, catalog.leaves];
+    catalog.search_path.iter().for_each(|schema| push_text(&mut key, schema));
     key.extend(flags.map(u8::from));
     for (index, constant) in cut.constants().iter().enumerate() {
         match (shape.is_open_constant(index), constant.is_text) {

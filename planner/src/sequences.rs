@@ -6,10 +6,9 @@ use std::sync::{Mutex, MutexGuard, PoisonError, mpsc};
 use std::time::Duration;
 
 use meridian_client::cluster::Cluster;
-use meridian_proto::catalog::number_in_batch;
+use meridian_proto::Refusal;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::object::{Sequence, SequenceRange};
-use meridian_proto::{Refusal, TableId};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
@@ -30,10 +29,9 @@ pub(crate) struct Sequences {
 #[derive(Default)]
 struct Inner {
     ranges: HashMap<u32, SequenceRange>,
-    /// Sequences of open transactions, which the catalog does not know yet. Their numbers differ from all objects'
-    /// OIDs.
+    /// Sequences of open transactions, which the catalog does not know yet.
     pending: HashMap<u32, Sequence>,
-    pending_next: u32,
+
     /// Last value that a session got from a sequence, by session and sequence.
     given: HashMap<(i32, u32), i64>,
     last: HashMap<i32, u32>,
@@ -93,6 +91,23 @@ impl Sequences {
         }
     }
 
+    /// Applies new options. Reserved values are discarded unless they still fit.
+    pub(crate) fn alter(&self, oid: u32, sequence: &Sequence) {
+        let mut inner = self.lock();
+        let fits = |range: &SequenceRange| {
+            let last = range.first + range.increment * (range.count as i64 - 1);
+            range.increment == sequence.increment
+                && [range.first, last].iter().all(|end| (sequence.min..=sequence.max).contains(end))
+        };
+        inner.ranges.retain(|of, range| *of != oid || fits(range));
+        if let Some(pending) = inner.pending.get_mut(&oid) {
+            *pending = Sequence {
+                next: pending.next.filter(|next| (sequence.min..=sequence.max).contains(next)),
+                ..sequence.clone()
+            };
+        }
+    }
+
     pub(crate) fn end_session(&self, session: i32) {
         let mut inner = self.lock();
         if inner.last.remove(&session).is_some() {
@@ -100,18 +115,9 @@ impl Sequences {
         }
     }
 
-    /// A number that differs from the OIDs of all catalog objects.
-    pub(crate) fn number_of_pending(&self) -> u32 {
-        let mut inner = self.lock();
-        inner.pending_next = (inner.pending_next + 1) % (u32::MAX / 4);
-        u32::MAX - inner.pending_next
-    }
-
     /// Adds a sequence that the catalog does not know yet.
-    pub(crate) fn begin_pending(&self, sequence: Sequence) -> u32 {
-        let oid = self.number_of_pending();
+    pub(crate) fn begin_pending(&self, oid: u32, sequence: Sequence) {
         self.lock().pending.insert(oid, sequence);
-        oid
     }
 
     /// Removes a sequence at the end of its transaction. Its final state is returned for the catalog.
@@ -157,9 +163,9 @@ impl Sequences {
 impl Inner {
     /// Takes up to `count` reserved values. `None` if more must be reserved first.
     fn take(&mut self, oid: u32, count: u64) -> Option<Result<SequenceRange, SqlError>> {
-        if number_in_batch(TableId(oid)).is_some() {
+        if let Some(pending) = self.pending.get_mut(&oid) {
             let end = || SqlError::new("2200H", "nextval: reached the last value of the sequence");
-            return Some(self.pending.get_mut(&oid)?.take(count).ok_or_else(end));
+            return Some(pending.take(count).ok_or_else(end));
         }
         let range = self.ranges.get_mut(&oid)?;
         let taken = SequenceRange { count: count.min(range.count), ..*range };

@@ -4,39 +4,56 @@
 //! Modules in order; each uses those above it.
 
 mod transaction;
-
-mod savepoints;
-
-mod statement;
-
 mod query;
+mod ddl;
+mod workspace;
+mod savepoints;
 
 mod checks;
 mod constraints;
 mod copy_condition;
 mod rows;
-
 mod keeper;
-mod locking;
-mod write;
 
-mod alter;
-mod audit;
+mod returning;
+mod sink;
+mod values;
+mod insert_run;
+mod write;
 mod change;
-mod change_table;
+mod locking;
+mod merge;
+mod steps;
 mod copy;
-mod cursors;
-mod ddl;
-mod dimensions;
+
+mod dependents;
 mod objects;
+mod temporary;
+mod create_table;
+mod alter_object;
+mod proofs;
+mod change_column;
+mod change_table;
+mod comments;
+mod truncate;
+mod hypertable;
+mod dimensions;
+mod alter;
+
+mod audit;
+mod cursors;
 mod parameter;
 mod roles;
+
+mod statement;
+mod attempts;
 
 use std::collections::HashMap;
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::{Encoding, Format};
 use meridian_proto::{CatalogVersion, SqlType};
@@ -44,12 +61,14 @@ use tokio_util::sync::CancellationToken;
 
 use self::copy::CopyState;
 use self::cursors::Cursors;
+use self::temporary::Temporary;
 use self::transaction::Open;
 pub(crate) use self::transaction::meta_deadline;
 use crate::activity::{Link, Present};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::access::Actor;
+use crate::exec::catalog::NamedTables;
 use crate::outcome::{Notice, Notices, Outcome, OutputColumn};
 use crate::panics::caught;
 use crate::settings::Settings;
@@ -91,6 +110,11 @@ pub struct Session {
     notices: Notices,
     transaction: Option<Open>,
     copy: Option<CopyState>,
+    /// Tables that the statement has used; in REPEATABLE READ those of the whole transaction.
+    named: NamedTables,
+    /// Results of the running statement's steps.
+    results: Vec<(String, Arc<dyn TableProvider>)>,
+    temporary: Option<Temporary>,
     cursors: Cursors,
     /// The role that statements run as, and the catalog version for which its privileges were found.
     actor: Mutex<Option<(CatalogVersion, Arc<Actor>)>>,
@@ -120,6 +144,9 @@ impl Session {
             notices: Notices::default(),
             transaction: None,
             copy: None,
+            named: NamedTables::default(),
+            temporary: None,
+            results: Vec::new(),
             cursors: Cursors::default(),
             actor: Mutex::default(),
         })

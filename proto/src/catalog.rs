@@ -6,10 +6,12 @@ use crate::ids::{
     CatalogVersion, ChunkId, ColumnId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, Slot, TableId,
 };
 use crate::job::Job;
-use crate::object::Object;
+use crate::object::{Comment, Object};
+use crate::refusal::Refusal;
 use crate::role::{Access, Role};
 use crate::schema::TableSchema;
 use crate::time::{TimeRange, TimeUs};
+use crate::workspace::Workspace;
 
 /// Default chunk interval of a timestamp or date dimension: 7 days, as TimescaleDB's.
 pub const CHUNK_INTERVAL_US_DEFAULT: i64 = 7 * crate::time::US_PER_DAY;
@@ -178,6 +180,8 @@ pub enum Noun {
     Role(Role),
     Access(Access),
     Job(Job),
+    Workspace(Workspace),
+    Comment(Comment),
 }
 
 /// Key of an object of the catalog.
@@ -194,6 +198,8 @@ pub enum NounKey {
     /// By the oid of the object.
     Access(u32),
     Job(JobId),
+    Workspace(u32),
+    Comment(u32, ColumnId),
 }
 
 impl Noun {
@@ -208,6 +214,8 @@ impl Noun {
             Self::Object(object) => NounKey::Object(object.oid),
             Self::Role(role) => NounKey::Role(role.id),
             Self::Access(access) => NounKey::Access(access.object),
+            Self::Workspace(workspace) => NounKey::Workspace(workspace.oid),
+            Self::Comment(comment) => NounKey::Comment(comment.object, comment.column),
             Self::Job(job) => NounKey::Job(job.id),
         }
     }
@@ -242,6 +250,20 @@ impl Table {
     #[must_use]
     pub fn primary_key(&self) -> Option<&Constraint> {
         self.constraints.iter().find(|constraint| constraint.key().is_some_and(|key| key.is_primary))
+    }
+
+    /// Checks that every unique key includes all dimensions. Keys are checked within a chunk, so rows with equal keys
+    /// must be in the same one.
+    pub fn check_keys(&self) -> Result<(), Refusal> {
+        let Some(hypertable) = self.hypertable() else { return Ok(()) };
+        let space = hypertable.space.iter().map(|dimension| dimension.column);
+        let is_missing =
+            |id: &ColumnId| self.constraints.iter().any(|of| of.key().is_some() && !of.columns.contains(id));
+        let missing = std::iter::once(hypertable.time_column).chain(space).find(is_missing);
+        let Some(column) = missing.and_then(|id| self.schema.column(id)) else { return Ok(()) };
+        let message =
+            format!("cannot create a unique index without the column \"{}\" (used in partitioning)", column.name);
+        Err(Refusal::catalog("TS103", message))
     }
 
     #[must_use]

@@ -5,11 +5,12 @@ use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
 use crate::ids::{ChunkId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts};
 use crate::job::{Job, Schedule};
-use crate::object::{Object, SequenceRange};
+use crate::object::{Comment, Object, SequenceRange};
 use crate::role::{AccessChange, ObjectName, Role};
 use crate::schema::Column;
 use crate::start::Start;
 use crate::time::TimeUs;
+use crate::workspace::WorkspaceStep;
 
 /// A change of the catalog. Applying it is synchronous and total. A refused command is an ordinary answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,7 +21,8 @@ pub enum Command {
         name: String,
         if_exists: bool,
     },
-    /// Replaces a table's definition, unless the table has changed since its schema had the version `from`.
+    /// Replaces a table's definition, unless the table has changed since its schema had the version `from`. In a batch
+    /// that is the version before the batch, or 0 for any.
     AlterTable {
         table: Box<Table>,
         from: SchemaVersion,
@@ -126,6 +128,20 @@ pub enum Command {
         next_start: TimeUs,
         failure: Option<JobFailure>,
     },
+    /// Creates a workspace for a transaction or session of an access node, and answers its OID.
+    OpenWorkspace {
+        node: NodeId,
+    },
+    Workspace {
+        oid: u32,
+        step: WorkspaceStep,
+    },
+    /// Gives out consecutive OIDs for objects of an open transaction, and answers the first.
+    AllocateOids {
+        count: u32,
+    },
+    /// Replaces a comment. An empty text removes it.
+    SetComment(Comment),
     /// DDL of one transaction: all or none, one catalog version (promise 4).
     Batch(Vec<Command>),
 }
@@ -235,5 +251,6 @@ pub enum Reply {
     Producer(ProducerId),
     Sequence(SequenceRange),
     Job(JobId),
+    Oid(u32),
     Batch(Vec<Reply>),
 }

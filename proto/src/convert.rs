@@ -8,6 +8,7 @@ mod job;
 mod object;
 mod refusal;
 mod role;
+mod workspace;
 
 use std::str::FromStr;
 

@@ -31,6 +31,7 @@ pub mod slot;
 pub mod start;
 pub mod time;
 pub mod types;
+pub mod workspace;
 
 /// Messages between nodes, generated from `proto/`. The service that receives a message converts it at once; all other
 /// code uses the types of the other modules.

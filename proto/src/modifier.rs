@@ -25,6 +25,8 @@ const ALL_DIGITS: i32 = 0xffff;
 pub enum Modifier {
     /// Digits of the second's fraction: `timestamp(p)`, `time(p)`.
     Digits(u8),
+    /// A text that is a label of the enum type with this OID.
+    Enum(u32),
     Interval {
         fields: Option<Fields>,
         digits: Option<u8>,
@@ -121,6 +123,7 @@ impl Modifier {
     pub fn typmod(self) -> i32 {
         match self {
             Self::Digits(digits) => digits.into(),
+            Self::Enum(oid) => oid.cast_signed(),
             Self::Interval { fields, digits } => {
                 let fields = fields.map_or(ALL_FIELDS, |fields| fields.entry().2);
                 (fields << 16) | digits.map_or(ALL_DIGITS, i32::from)
@@ -134,6 +137,7 @@ impl Modifier {
         let digits = |digits: i32| u8::try_from(digits).ok().filter(|digits| *digits <= DIGITS_MAX);
         match sql_type {
             SqlType::Timestamp | SqlType::Timestamptz | SqlType::Time => digits(typmod).map(Self::Digits),
+            SqlType::Text => u32::try_from(typmod).ok().filter(|oid| *oid >= crate::FIRST_OID).map(Self::Enum),
             SqlType::Interval => {
                 let (bits, rest) = (typmod >> 16, typmod & ALL_DIGITS);
                 let found = FIELDS.iter().find(|(.., known)| *known == bits).map(|(fields, ..)| *fields);
@@ -152,6 +156,7 @@ impl Modifier {
     pub fn type_name(self, sql_type: &SqlType) -> String {
         let name = sql_type.to_string();
         match self {
+            Self::Enum(_) => name,
             Self::Digits(digits) => match name.split_once(' ') {
                 Some((base, rest)) => format!("{base}({digits}) {rest}"),
                 None => format!("{name}({digits})"),
@@ -178,9 +183,19 @@ impl Modifier {
         Self::of_typmod(&SqlType::of_field(field)?, typmod)
     }
 
+    /// OID of the enum type.
+    #[must_use]
+    pub fn enum_oid(self) -> Option<u32> {
+        match self {
+            Self::Enum(oid) => Some(oid),
+            Self::Digits(_) | Self::Interval { .. } => None,
+        }
+    }
+
     fn digits(self) -> Option<u8> {
         match self {
             Self::Digits(digits) => Some(digits),
+            Self::Enum(_) => None,
             Self::Interval { digits, .. } => digits,
         }
     }

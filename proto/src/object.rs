@@ -1,7 +1,10 @@
-//! Objects of SQL schemas other than tables: sequences, views, and the schemas themselves.
+//! Objects of SQL schemas other than tables: sequences, views, enum types, the schemas themselves, and comments.
 
 use crate::ids::{ColumnId, TableId};
 use crate::types::SqlType;
+
+/// The `next` of an altered sequence that keeps its position. Only the catalog knows that position, no view does.
+pub const NEXT_UNCHANGED: i64 = i64::MIN;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Object {
@@ -18,6 +21,17 @@ pub enum ObjectKind {
     Sequence(Sequence),
     View(View),
     Schema,
+    /// An enum type, with its labels in order.
+    Enum(Vec<String>),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Comment {
+    /// OID of a table, a constraint or an [`Object`].
+    pub object: u32,
+    /// Column of the object; 0 for the object itself.
+    pub column: ColumnId,
+    pub text: String,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -8,6 +8,9 @@ use crate::ids::{ColumnId, SchemaVersion};
 use crate::modifier::Modifier;
 use crate::types::SqlType;
 
+/// Start of the name of a column that an open transaction has dropped. Data nodes store the column until the commit.
+pub const HIDDEN_PREFIX: &str = "meridian.dropped.";
+
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Column {
     pub id: ColumnId,
@@ -16,7 +19,7 @@ pub struct Column {
     pub not_null: bool,
     /// SQL text of the DEFAULT expression. The gateway evaluates it for each row without a value for the column.
     pub default: Option<String>,
-    /// Modifier of a time type.
+    /// Modifier of a time type, or the enum type of a text.
     pub modifier: Option<Modifier>,
 }
 
@@ -29,6 +32,12 @@ impl Column {
             Some(modifier) => modifier.mark(field),
             None => field,
         }
+    }
+
+    /// Whether an open transaction has dropped the column. Hidden columns stand behind all others.
+    #[must_use]
+    pub fn is_hidden(&self) -> bool {
+        self.name.starts_with(HIDDEN_PREFIX)
     }
 
     /// The name of the type, as PostgreSQL's `format_type` returns it.

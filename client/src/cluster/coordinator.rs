@@ -116,7 +116,12 @@ impl Coordinator {
             (None, Some(holder)) => {
                 // R4: a commit timestamp before the last stage's max_read could lie below a snapshot already served.
                 assert_eq!(self.unacknowledged, 0, "deciding before the last stage is acknowledged");
-                End::Decide(self.decide(holder))
+                let mut decide = self.decide(holder);
+                // A chunk that refused all its pieces has no stage, and cannot log a commit.
+                decide
+                    .participants
+                    .retain(|chunk| *chunk == holder || self.pieces.get(chunk) != self.refused.get(chunk));
+                End::Decide(decide)
             }
         }
     }

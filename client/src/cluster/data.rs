@@ -70,6 +70,9 @@ impl Cluster {
         request: wire::DecideRequest,
         deadline: Instant,
     ) -> Result<wire::DecideResponse, SendError> {
+        if let Some(local) = self.local(node) {
+            return self.in_time_here(node, deadline, local.decide(request)).await;
+        }
         let mut client = self.data_node(node).map_err(SendError::unsent)?;
         self.in_time(node, deadline, client.decide(request)).await
     }
@@ -80,6 +83,9 @@ impl Cluster {
         request: wire::ResolveRequest,
         deadline: Instant,
     ) -> Result<wire::ResolveResponse, SendError> {
+        if let Some(local) = self.local(node) {
+            return self.in_time_here(node, deadline, local.resolve(request)).await;
+        }
         let mut client = self.data_node(node).map_err(SendError::unsent)?;
         self.in_time(node, deadline, client.resolve(request)).await
     }
@@ -112,6 +118,9 @@ impl Cluster {
         request: wire::LockRequest,
         deadline: Instant,
     ) -> Result<wire::LockResponse, SendError> {
+        if let Some(local) = self.local(node) {
+            return self.in_time_here(node, deadline, local.lock(request)).await;
+        }
         let mut client = self.data_node(node).map_err(SendError::unsent)?;
         self.in_time(node, deadline, client.lock(request)).await
     }
@@ -123,6 +132,9 @@ impl Cluster {
         transactions: Vec<wire::Transaction>,
         deadline: Instant,
     ) -> Result<(), SendError> {
+        if let Some(local) = self.local(node) {
+            return local.unlock(transactions).map_err(SendError::unsent);
+        }
         let mut client = self.data_node(node).map_err(SendError::unsent)?;
         let request = wire::UnlockRequest { wire_version: WIRE_VERSION, transactions };
         self.in_time(node, deadline, client.unlock(request)).await.map(drop)

@@ -14,6 +14,14 @@ use meridian_proto::{CatalogVersion, Refusal, Ts, wire};
 pub trait LocalDataNode: Send + Sync {
     async fn write(&self, request: wire::WriteRequest) -> Result<wire::WriteResponse, Refusal>;
 
+    async fn decide(&self, request: wire::DecideRequest) -> Result<wire::DecideResponse, Refusal>;
+
+    async fn resolve(&self, request: wire::ResolveRequest) -> Result<wire::ResolveResponse, Refusal>;
+
+    async fn lock(&self, request: wire::LockRequest) -> Result<wire::LockResponse, Refusal>;
+
+    fn unlock(&self, transactions: Vec<wire::Transaction>) -> Result<(), Refusal>;
+
     /// Dropping the stream ends the scan. With a `plan` object, the request's own plan is empty.
     async fn scan(&self, request: wire::ScanRequest, plan: Option<PlanObject>) -> Result<ScanParts, Refusal>;
 }

@@ -33,7 +33,7 @@ pub use local::{Fragment, LocalDataNode, LocalMember, PlanObject, ScanPart, Scan
 pub use meta::MetaClient;
 pub use scan::ScanStream;
 pub use seal::Sealed;
-pub use transaction::{CommitError, Lock, LockWait, Transaction, Transactions, rows_to_lock};
+pub use transaction::{CommitError, Lock, LockWait, OwnWorkspace, Transaction, Transactions, rows_to_lock};
 pub use upkeep::{ChunkSizes, Maintained, Maintenance};
 pub use view::CatalogView;
 pub use watch::CatalogWatch;

@@ -4,6 +4,7 @@
 
 mod change;
 mod locks;
+mod workspace;
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -23,6 +24,7 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
 use tracing::{debug, warn};
+pub use workspace::OwnWorkspace;
 
 use super::Cluster;
 use super::coordinator::{Coordinator, Decide, End, Piece};
@@ -98,6 +100,8 @@ pub struct Transaction {
     failed: Option<Refusal>,
     /// The decision holder that gets renewals, until it has decided.
     holder: Option<ChunkId>,
+    /// The newest command that has staged a piece.
+    last_command: Option<CommandId>,
     held: locks::Held,
     ended: bool,
 }
@@ -125,6 +129,7 @@ impl Transactions {
             failed: None,
             holder: None,
             held: locks::Held::default(),
+            last_command: None,
             ended: false,
         }
     }
@@ -231,6 +236,7 @@ impl Transaction {
         if let [(chunk, _)] = parts[..]
             && let Some((_, part)) = parts.pop()
         {
+            self.confirm_old_locks().await?;
             let piece = self.core.only(chunk);
             let request = self.inner.piece_request(self.id, piece, &part.rows, table.schema.version, stamp)?;
             let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
@@ -268,11 +274,11 @@ impl Transaction {
         }
         match self.core.end() {
             End::Nothing => {
-                self.finish();
+                self.finish().await;
                 Ok(None)
             }
             End::Committed(commit) => {
-                self.finish();
+                self.finish().await;
                 Ok(Some(commit))
             }
             End::Decide(decide) => {
@@ -282,7 +288,7 @@ impl Transaction {
                 self.ended = true;
                 self.inner.open.forget_holder(self.id.sequence.0);
                 let held = std::mem::take(&mut self.held);
-                tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
+                self.hand_on(decide, commit, held).await;
                 if commit == Ts(0) {
                     return Err(CommitError::Aborted(Refusal::Aborted("by its decision holder".to_owned())));
                 }
@@ -296,22 +302,33 @@ impl Transaction {
         self.pieces.abort_all();
         while self.pieces.join_next().await.is_some() {}
         self.ended = true;
+        let Some(decide) = self.core.abort() else { return self.finish().await };
         let held = std::mem::take(&mut self.held);
-        let Some(decide) = self.core.abort() else { return self.inner.close(self.id, held) };
         let told = self.inner.decide(self.id, &decide, false, Patience::statement()).await;
         let (inner, id) = (Arc::clone(&self.inner), self.id);
         match told {
             Ok(outcome) => {
                 inner.open.forget_holder(id.sequence.0);
-                tokio::spawn(resolve_all(inner, id, decide, outcome, held))
+                self.hand_on(decide, outcome, held).await;
             }
-            Err(_) => tokio::spawn(abort_all(inner, id, decide, held)),
-        };
+            Err(_) => drop(tokio::spawn(abort_all(inner, id, decide, held))),
+        }
     }
 
-    fn finish(&mut self) {
+    /// Tells the participants the decision in the background. Without other participants the locks are released now.
+    async fn hand_on(&self, decide: Decide, commit: Ts, held: locks::Held) {
+        if decide.participants == [decide.holder] {
+            self.inner.settle(self.id);
+            return locks::unlock_now(&self.inner, self.id, held).await;
+        }
+        tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));
+    }
+
+    /// Ends a transaction without stages. The client's next statement finds the locks released.
+    async fn finish(&mut self) {
         self.ended = true;
-        self.inner.close(self.id, std::mem::take(&mut self.held));
+        self.inner.settle(self.id);
+        locks::unlock_now(&self.inner, self.id, std::mem::take(&mut self.held)).await;
     }
 
     fn check_failed(&self) -> Result<(), Refusal> {
@@ -326,6 +343,7 @@ impl Transaction {
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
+        self.last_command = self.last_command.max(Some(stamp.command));
         let permit = self.room_for(&rows).await?;
         if let Some(holder) = piece.holder.filter(|holder| self.holder != Some(*holder)) {
             self.holder = Some(holder);
@@ -382,10 +400,13 @@ impl Transaction {
         while let Some(joined) = self.pieces.join_next().await {
             self.note(joined);
         }
-        if !self.core.is_known() {
+        if !self.core.is_known() || matches!(self.failed, Some(Refusal::Aborted(_))) {
             return Err(self.failed.clone().unwrap_or_else(|| Refusal::Aborted("a stage may be lost".to_owned())));
         }
         self.failed = None;
+        if self.last_command.is_none_or(|last| last < from) {
+            return Ok(());
+        }
         let undone = self.core.participants().map(|chunk| self.inner.undo(self.id, chunk, from));
         let undone = join_all(undone).await.into_iter().find_map(Result::err);
         self.failed = undone.map(|error| error.refusal);

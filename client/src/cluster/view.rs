@@ -7,10 +7,11 @@ use meridian_proto::catalog::{
     CatalogDelta, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, Noun, NounKey, PlacementGroup, Table,
 };
 use meridian_proto::job::Job;
-use meridian_proto::object::Object;
+use meridian_proto::object::{Comment, Object};
 use meridian_proto::role::{Access, BOOTSTRAP, Role};
 use meridian_proto::slot::shard_of;
-use meridian_proto::{CatalogVersion, ChunkId, GroupId, JobId, NodeId, RoleId, ShardId, TableId};
+use meridian_proto::workspace::Workspace;
+use meridian_proto::{CatalogVersion, ChunkId, ColumnId, GroupId, JobId, NodeId, RoleId, ShardId, TableId};
 
 #[derive(Clone, Debug, Default)]
 pub struct CatalogView {
@@ -31,6 +32,8 @@ pub struct CatalogView {
     /// Owners and grants by the object's oid; absent while they are the initial ones.
     access: Arc<BTreeMap<u32, Arc<Access>>>,
     jobs: Arc<BTreeMap<JobId, Arc<Job>>>,
+    workspaces: Arc<BTreeMap<u32, Arc<Workspace>>>,
+    comments: Arc<BTreeMap<(u32, ColumnId), Arc<Comment>>>,
 }
 
 /// A delta that does not start at the view's version.
@@ -153,6 +156,45 @@ impl CatalogView {
         self.jobs.get(&id)
     }
 
+    pub fn comments(&self) -> impl Iterator<Item = &Arc<Comment>> {
+        self.comments.values()
+    }
+
+    pub fn workspaces(&self) -> impl Iterator<Item = &Arc<Workspace>> {
+        self.workspaces.values()
+    }
+
+    #[must_use]
+    pub fn workspace(&self, oid: u32) -> Option<&Arc<Workspace>> {
+        self.workspaces.get(&oid)
+    }
+
+    /// The workspace that has claimed a table.
+    #[must_use]
+    pub fn claimant(&self, table: TableId) -> Option<&Arc<Workspace>> {
+        self.workspaces().find(|workspace| workspace.claim(table).is_some())
+    }
+
+    /// A table with the columns that data nodes store: those of its claim, if it has one.
+    #[must_use]
+    pub fn stored_table(&self, id: TableId) -> Option<Arc<Table>> {
+        let table = self.table(id)?;
+        Some(match self.workspaces().find_map(|workspace| workspace.claim(id)) {
+            Some(claim) => Arc::new(Table { schema: claim.schema.clone(), ..Table::clone(table) }),
+            None => Arc::clone(table),
+        })
+    }
+
+    /// Whether surely no DDL lies between the two views.
+    #[must_use]
+    pub fn has_definitions_of(&self, other: &Self) -> bool {
+        Arc::ptr_eq(&self.tables, &other.tables)
+            && Arc::ptr_eq(&self.objects, &other.objects)
+            && Arc::ptr_eq(&self.roles, &other.roles)
+            && Arc::ptr_eq(&self.access, &other.access)
+            && Arc::ptr_eq(&self.workspaces, &other.workspaces)
+    }
+
     /// The primary of a chunk and the shard on which the chunk lies there.
     #[must_use]
     pub fn shard_of(&self, chunk: &Chunk) -> Option<(NodeId, ShardId)> {
@@ -183,7 +225,11 @@ impl CatalogView {
         match key {
             NounKey::Table(id) => {
                 if let Some(table) = Arc::make_mut(&mut self.tables).remove(id) {
-                    Arc::make_mut(&mut self.names).remove(&(table.namespace.clone(), table.name.clone()));
+                    let name = (table.namespace.clone(), table.name.clone());
+                    // The same delta may have given the name to another table.
+                    if self.names.get(&name) == Some(id) {
+                        Arc::make_mut(&mut self.names).remove(&name);
+                    }
                 }
             }
             NounKey::Group(id) => {
@@ -211,6 +257,12 @@ impl CatalogView {
             }
             NounKey::Access(object) => {
                 Arc::make_mut(&mut self.access).remove(object);
+            }
+            NounKey::Workspace(oid) => {
+                Arc::make_mut(&mut self.workspaces).remove(oid);
+            }
+            NounKey::Comment(object, column) => {
+                Arc::make_mut(&mut self.comments).remove(&(*object, *column));
             }
             NounKey::Job(id) => {
                 Arc::make_mut(&mut self.jobs).remove(id);
@@ -249,6 +301,12 @@ impl CatalogView {
             }
             Noun::Access(access) => {
                 Arc::make_mut(&mut self.access).insert(access.object, Arc::new(access.clone()));
+            }
+            Noun::Workspace(workspace) => {
+                Arc::make_mut(&mut self.workspaces).insert(workspace.oid, Arc::new(workspace.clone()));
+            }
+            Noun::Comment(comment) => {
+                Arc::make_mut(&mut self.comments).insert((comment.object, comment.column), Arc::new(comment.clone()));
             }
             Noun::Job(job) => {
                 Arc::make_mut(&mut self.jobs).insert(job.id, Arc::new(job.clone()));

@@ -122,6 +122,9 @@ impl LockTable {
     ) -> Result<(), Vec<TransactionId>> {
         let takes_all = wanted.all || self.is_too_much(chunk, transaction, wanted);
         self.check_all(chunk, transaction, wanted, takes_all)?;
+        if *wanted == Wanted::default() {
+            return Ok(());
+        }
         let locks = self.chunks.entry(chunk).or_default();
         if takes_all {
             // A lock on the whole chunk includes those on single hashes.

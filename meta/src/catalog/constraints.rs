@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use meridian_proto::catalog::{Table, TableKind, number_in_batch};
-use meridian_proto::command::{Command, Reply};
+use meridian_proto::catalog::{NounKey, Table};
+use meridian_proto::command::Reply;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey};
 use meridian_proto::{ColumnId, Refusal, SchemaVersion, TableId};
 
@@ -47,9 +47,6 @@ impl Catalog {
             if let Some(foreign) = constraint.foreign() {
                 self.check_foreign(table, constraint, foreign)?;
             }
-            if constraint.key().is_some() {
-                check_key_of_dimensions(table, constraint)?;
-            }
         }
         for constraint in &mut table.constraints {
             if constraint.oid == 0 {
@@ -57,6 +54,12 @@ impl Catalog {
             }
         }
         Ok(())
+    }
+
+    /// Checks the keys at the end of a batch. A table's earlier definitions may precede its dimensions.
+    pub(super) fn check_changed_keys(&self) -> Result<(), Refusal> {
+        let mut changed = self.tables.values().filter(|table| self.changed.contains(&NounKey::Table(table.id)));
+        changed.try_for_each(|table| table.check_keys())
     }
 
     fn check_foreign(&self, table: &Table, constraint: &Constraint, foreign: &ForeignKey) -> Result<(), Refusal> {
@@ -114,8 +117,13 @@ impl Catalog {
             return Err(Refusal::Conflict(format!("table \"{}\" was changed", was.name)));
         }
         let holder = self.table_id(&table.namespace, &table.name);
-        if holder.is_some_and(|holder| holder != table.id) {
+        if holder.is_some_and(|holder| holder != table.id)
+            || self.object_by_name(&table.namespace, &table.name).is_some()
+        {
             return Err(Refusal::catalog("42P07", format!("relation \"{}\" already exists", table.name)));
+        }
+        if !self.has_schema(&table.namespace) {
+            return Err(Refusal::catalog("3F000", format!("schema \"{}\" does not exist", table.namespace)));
         }
         check_columns(&table.schema.columns)?;
         let greatest = table.schema.columns.iter().map(|column| column.id).max().unwrap_or_default();
@@ -125,11 +133,10 @@ impl Catalog {
         table.group = was.group;
         table.replication_factor = was.replication_factor;
         table.created = was.created;
-        // Nor does it change the chunks, whose widths may have changed in the same transaction.
-        if let (TableKind::Hypertable(now), Some(was)) = (&mut table.kind, was.hypertable()) {
-            now.chunk_interval_us = was.chunk_interval_us;
-            now.past_intervals.clone_from(&was.past_intervals);
-        }
+        // Nor does it change dimensions or compression, which have commands of their own.
+        table.kind = was.kind.clone();
+        let time = was.hypertable().map(|hypertable| hypertable.time_column);
+        table.schema.columns.iter_mut().for_each(|column| column.not_null |= Some(column.id) == time);
         self.admit_constraints(&mut table)?;
         for (other, constraint) in self.references_to(table.id) {
             let is_kept = constraint
@@ -147,36 +154,4 @@ impl Catalog {
         self.put_table(table);
         Ok(Reply::Done)
     }
-}
-
-/// Replaces numbers of tables that the same batch created by the tables' ids.
-pub(super) fn name_created(command: &mut Command, created: &[TableId]) {
-    let constraints = match command {
-        Command::CreateTable(create) => &mut create.constraints,
-        Command::AlterTable { table, .. } => {
-            if let Some(id) = number_in_batch(table.id).and_then(|number| created.get(number)) {
-                table.id = *id;
-            }
-            &mut table.constraints
-        }
-        _ => return,
-    };
-    for constraint in constraints {
-        if let ConstraintKind::Foreign(foreign) = &mut constraint.kind
-            && let Some(id) = number_in_batch(foreign.table).and_then(|number| created.get(number))
-        {
-            foreign.table = *id;
-        }
-    }
-}
-
-/// Checks that a unique key includes all dimensions. Keys are checked within a chunk, so rows with equal keys must be
-/// in the same one.
-pub(super) fn check_key_of_dimensions(table: &Table, constraint: &Constraint) -> Result<(), Refusal> {
-    let Some(hypertable) = table.hypertable() else { return Ok(()) };
-    let space = hypertable.space.iter().map(|dimension| dimension.column);
-    let missing = std::iter::once(hypertable.time_column).chain(space).find(|id| !constraint.columns.contains(id));
-    let Some(column) = missing.and_then(|id| table.schema.column(id)) else { return Ok(()) };
-    let message = format!("cannot create a unique index without the column \"{}\" (used in partitioning)", column.name);
-    Err(Refusal::catalog("TS103", message))
 }

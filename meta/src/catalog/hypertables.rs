@@ -7,7 +7,6 @@ use meridian_proto::command::{CreateHypertable, Reply};
 use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, NodeId, Refusal, SchemaVersion, SqlType};
 
-use super::constraints::check_key_of_dimensions;
 use super::settings::REPLICATION_FACTOR_DEFAULT;
 use super::{Catalog, Outcome};
 
@@ -183,10 +182,7 @@ pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]
         space: space.to_vec(),
         compression: None,
     });
-    made.constraints
-        .iter()
-        .filter(|constraint| constraint.key().is_some())
-        .try_for_each(|key| check_key_of_dimensions(&made, key))
+    made.check_keys()
 }
 
 fn invalid_with_hint(message: String, hint: String) -> Refusal {

@@ -155,6 +155,8 @@ impl Catalog {
             Noun::Object(object) => self.put_object(object),
             Noun::Role(role) => self.put_role(role),
             Noun::Access(access) => self.put_access(access),
+            Noun::Workspace(workspace) => self.put_workspace(workspace),
+            Noun::Comment(comment) => self.put_comment(comment),
             Noun::Job(job) => self.put_job(job),
         }
     }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::{NounKey, number_in_batch};
+use meridian_proto::catalog::NounKey;
 use meridian_proto::command::{AlterJob, JobFailure, Reply};
 use meridian_proto::job::{FIRST_JOB, Job, JobError, Lease};
 use meridian_proto::{JobId, NodeId, Refusal, TableId, TimeUs};
@@ -135,13 +135,6 @@ impl Catalog {
 fn keep_error(errors: &mut Vec<JobError>, error: JobError) {
     errors.push(error);
     errors.drain(..errors.len().saturating_sub(ERRORS_MAX));
-}
-
-/// Replaces the number of a table that the same batch created by the table's id.
-pub(super) fn name_created_table(job: &mut Job, created: &[TableId]) {
-    if let Some(id) = number_in_batch(job.table).and_then(|number| created.get(number)) {
-        job.table = *id;
-    }
 }
 
 #[cfg(test)]

@@ -1,11 +1,13 @@
-//! Sequences, views and schemas.
+//! Sequences, views, enum types, schemas and comments.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use meridian_proto::catalog::{NounKey, number_in_batch};
 use meridian_proto::command::Reply;
-use meridian_proto::object::{Object, ObjectKind};
-use meridian_proto::{Refusal, TableId};
+use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind};
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{ColumnId, FIRST_OID, Refusal, TableId};
 
 use super::{Catalog, Outcome};
 
@@ -47,17 +49,24 @@ impl Catalog {
         }
         object.oid = match replaced {
             Some(replaced) => replaced.oid,
-            None => self.next_oid(),
+            None if object.oid == 0 => self.next_oid(),
+            // The transaction has allocated the OID.
+            None => object.oid,
         };
         self.put_object(object);
         Ok(Reply::Done)
     }
 
     /// Replaces an object's definition, which may include its name.
-    pub(super) fn alter_object(&mut self, object: Object) -> Outcome {
+    pub(super) fn alter_object(&mut self, mut object: Object) -> Outcome {
         let Some(was) = self.objects.get(&object.oid).cloned() else {
             return Err(Refusal::Conflict(format!("\"{}\" was dropped", object.name)));
         };
+        if let (ObjectKind::Sequence(now), ObjectKind::Sequence(was)) = (&mut object.kind, &was.kind)
+            && now.next == Some(NEXT_UNCHANGED)
+        {
+            now.next = was.next.filter(|next| (now.min..=now.max).contains(next));
+        }
         let is_same = was.namespace == object.namespace && was.name == object.name;
         let is_taken = self.object_by_name(&object.namespace, &object.name).is_some()
             || self.table_id(&object.namespace, &object.name).is_some();
@@ -123,7 +132,7 @@ impl Catalog {
         owned.into_iter().for_each(|oid| self.remove_object(oid));
     }
 
-    fn remove_object(&mut self, oid: u32) {
+    pub(super) fn remove_object(&mut self, oid: u32) {
         self.objects.remove(&oid);
         self.changed.insert(NounKey::Object(oid));
         self.forget_access(oid);
@@ -131,7 +140,8 @@ impl Catalog {
 
     pub(super) fn has_schema(&self, name: &str) -> bool {
         let is_it = |object: &Arc<Object>| object.name == name && matches!(object.kind, ObjectKind::Schema);
-        name == super::tables::PUBLIC || self.objects.values().any(is_it)
+        let is_private = workspace_of(name).is_some_and(|oid| self.workspaces.contains_key(&oid));
+        name == super::tables::PUBLIC || is_private || self.objects.values().any(is_it)
     }
 
     pub(super) fn object_by_name(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
@@ -139,6 +149,33 @@ impl Catalog {
             object.namespace == namespace && object.name == name && !matches!(object.kind, ObjectKind::Schema)
         };
         self.objects.values().find(is_it)
+    }
+
+    pub(super) fn put_comment(&mut self, comment: Comment) {
+        let key = (comment.object, comment.column);
+        self.changed.insert(NounKey::Comment(key.0, key.1));
+        if comment.text.is_empty() {
+            self.comments.remove(&key);
+        } else {
+            self.comments.insert(key, Arc::new(comment));
+        }
+    }
+
+    /// Removes the comments of objects and columns that the last command dropped.
+    pub(super) fn drop_stray_comments(&mut self) {
+        let is_definition = |key: &NounKey| matches!(key, NounKey::Table(_) | NounKey::Object(_));
+        if self.comments.is_empty() || !self.changed.iter().any(is_definition) {
+            return;
+        }
+        let constraints: BTreeSet<u32> = self.tables.values().flat_map(|of| &of.constraints).map(|of| of.oid).collect();
+        let is_there = |(oid, column): &(u32, ColumnId)| match self.tables.get(&TableId(*oid)) {
+            Some(table) => column.0 == 0 || table.schema.column(*column).is_some(),
+            None => *oid < FIRST_OID || self.objects.contains_key(oid) || constraints.contains(oid),
+        };
+        let stray: Vec<_> = self.comments.keys().copied().filter(|key| !is_there(key)).collect();
+        for (object, column) in stray {
+            self.put_comment(Comment { object, column, text: String::new() });
+        }
     }
 
     pub(super) fn put_object(&mut self, object: Object) {

@@ -66,6 +66,11 @@ impl Catalog {
             return Err(Refusal::catalog("42P01", message));
         };
         self.check_not_referenced(&self.tables[&id])?;
+        self.remove_table(id);
+        Ok(Reply::Done)
+    }
+
+    pub(super) fn remove_table(&mut self, id: TableId) {
         self.drop_chunks_of(id);
         self.drop_owned_objects(id);
         self.drop_jobs_of(id);
@@ -75,7 +80,6 @@ impl Catalog {
             self.changed.insert(NounKey::Table(id));
             self.drop_group_if_unused(table.group);
         }
-        Ok(Reply::Done)
     }
 
     pub(super) fn table_id(&self, namespace: &str, name: &str) -> Option<TableId> {

@@ -158,7 +158,7 @@ impl StatementCatalog {
     }
 
     fn is_own_creation(&self, table: &Table) -> bool {
-        self.overlay.created.iter().any(|pending| pending.table.id == table.id)
+        self.overlay.created.contains(&table.id)
     }
 
     /// Checks for privileges on a table.
@@ -176,13 +176,18 @@ impl StatementCatalog {
             return Ok(());
         }
         let is_it = |object: &Arc<Object>| matches!(object.kind, ObjectKind::Schema) && object.name == namespace;
-        let own = self.overlay.objects.iter().any(is_it);
+        let own = self.overlay.objects.iter().any(is_it) || self.overlay.temporary.as_deref() == Some(namespace);
         let oid = match namespace {
             PUBLIC => PUBLIC_SCHEMA_OID,
             _ => self.view.objects().find(|object| is_it(object)).map_or(0, |schema| schema.oid),
         };
         let (held, _) = self.actor.privileges(&self.view.access(oid), ObjectClass::Schema);
         if own || held.has(wanted) { Ok(()) } else { Err(denied("schema", namespace)) }
+    }
+
+    /// Whether the transaction has created the object. It may also have changed objects of other owners.
+    pub(crate) fn is_new_object(&self, oid: u32) -> bool {
+        self.overlay.objects.iter().any(|own| own.oid == oid) && self.view.objects().all(|stored| stored.oid != oid)
     }
 
     pub(crate) fn check_database(&self, wanted: Privileges) -> Result<(), SqlError> {
@@ -199,7 +204,7 @@ impl StatementCatalog {
     }
 
     pub(crate) fn check_owner(&self, oid: u32, kind: &str, name: &str) -> Result<(), SqlError> {
-        let is_own = self.overlay.objects.iter().any(|object| object.oid == oid);
+        let is_own = self.is_new_object(oid);
         if is_own || self.actor.owns(&self.view.access(oid)) {
             return Ok(());
         }
@@ -217,18 +222,18 @@ impl StatementCatalog {
         }
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         if let Some(found) = self.resolve(&name) {
-            return self.check_table(&self.table_of(&found), Privileges::SELECT);
+            return self.check_table(&found, Privileges::SELECT);
         }
         let Some(object) = self.object(&name) else { return Ok(()) };
         self.check_schema(&object.namespace, Privileges::USAGE)?;
-        let is_own = self.overlay.objects.iter().any(|own| own.oid == object.oid);
+        let is_own = self.is_new_object(object.oid);
         let (held, _) = self.actor.privileges(&self.view.access(object.oid), ObjectClass::Relation);
         if is_own || held.has(Privileges::SELECT) { Ok(()) } else { Err(denied("view", &object.name)) }
     }
 
     /// Checks for the privilege to take values of a sequence. For an identity column, INSERT on its table is enough.
     pub(crate) fn check_sequence(&self, object: &Object, wanted: Privileges) -> Result<(), SqlError> {
-        if self.actor.is_superuser || self.overlay.objects.iter().any(|own| own.oid == object.oid) {
+        if self.actor.is_superuser || self.is_new_object(object.oid) {
             return Ok(());
         }
         if let ObjectKind::Sequence(sequence) = &object.kind
@@ -248,8 +253,7 @@ impl StatementCatalog {
         let owner = self.object(&name).map_or(BOOTSTRAP, |view| self.view.access(view.oid).owner);
         let role = self.view.roles().find(|role| role.id == owner);
         let actor = role.map_or_else(|| Actor::nobody("nobody"), |role| Actor::of_role(&self.view, &role));
-        let is_pending =
-            self.object(&name).is_some_and(|view| self.overlay.objects.iter().any(|own| own.oid == view.oid));
+        let is_pending = self.object(&name).is_some_and(|view| self.is_new_object(view.oid));
         if is_pending { self.clone() } else { Self { actor: Arc::new(actor), ..self.clone() } }
     }
 }

@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use arrow::array::RecordBatch;
-use datafusion::catalog::{MemTable, TableProvider};
-use datafusion::logical_expr::ScalarUDF;
+use datafusion::catalog::TableProvider;
+use datafusion::datasource::{ViewTable, provider_as_source};
+use datafusion::logical_expr::{LogicalPlanBuilder, ScalarUDF};
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
-use meridian_proto::object::{Object, ObjectKind, View};
-use meridian_proto::{SqlType, TableId};
+use meridian_proto::object::{Comment, Object, ObjectKind, View};
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{ColumnId, SqlType, TableId};
 
 use super::access::Actor;
 use super::chunk_rows::rows_of;
@@ -23,33 +24,81 @@ use super::{catalog_functions, sequence_functions};
 use crate::activity::Activity;
 use crate::error::SqlError;
 use crate::settings::Settings;
+use crate::sql::enums::{EnumType, Enums};
 use crate::sql::environment::Environment;
 use crate::sql::identifiers::Objects;
 use crate::sql::plan::Relations;
 use crate::sql::set_function::SetCall;
-use crate::sql::statement::Name;
+use crate::sql::statement::{Name, TEMPORARY};
 
 pub(crate) const PUBLIC: &str = "public";
 
-/// A table that the open transaction created, with its rows. No other session knows it before the commit.
-#[derive(Clone, Debug)]
-pub(crate) struct Pending {
-    pub table: Arc<Table>,
-    pub rows: Vec<RecordBatch>,
-}
-
-/// Changes of a transaction's DDL that are visible only to its own later statements.
+/// The part of a statement's catalog that only its own session sees, above all the DDL of the open transaction.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Overlay {
-    pub created: Vec<Pending>,
+    pub created: Vec<TableId>,
     pub dropped: Vec<TableId>,
-    /// Sequences, views and schemas that the transaction created or replaced.
+    /// Sequences, views, types and schemas that the transaction created or changed.
     pub objects: Vec<Arc<Object>>,
     pub dropped_objects: Vec<u32>,
-    /// Tables after an ALTER TABLE.
+    /// Definitions of the created and altered tables.
     pub altered: BTreeMap<TableId, Arc<Table>>,
+    pub comments: Vec<Comment>,
     /// Changes of jobs.
     pub jobs: Vec<Command>,
+    /// Relations of the running statement by name, such as the rows for RETURNING.
+    pub results: Vec<(String, Arc<dyn TableProvider>)>,
+    /// SQL schema of the session's temporary tables.
+    pub temporary: Option<String>,
+}
+
+impl Overlay {
+    /// Whether the transaction has changed no table or other object.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.dropped.is_empty()
+            && self.altered.is_empty()
+            && self.objects.is_empty()
+            && self.dropped_objects.is_empty()
+            && self.jobs.is_empty()
+            && self.results.is_empty()
+    }
+
+    pub(crate) fn find(&self, view: &CatalogView, namespace: &str, name: &str) -> Option<Arc<Table>> {
+        let candidates = self.altered.values().chain(view.table_by_name(namespace, name));
+        candidates
+            .filter_map(|table| self.table(table))
+            .find(|table| table.namespace == namespace && table.name == name)
+    }
+
+    /// A table of the catalog with the transaction's changes; `None` if it was dropped or is private to others.
+    pub(crate) fn table(&self, table: &Arc<Table>) -> Option<Arc<Table>> {
+        let table = self.altered.get(&table.id).unwrap_or(table);
+        (self.shows(&table.namespace) && !self.dropped.contains(&table.id)).then(|| Arc::clone(table))
+    }
+
+    /// The objects of the catalog with the transaction's changes.
+    pub(crate) fn objects_of<'a>(&'a self, view: &'a CatalogView) -> impl Iterator<Item = &'a Arc<Object>> {
+        let stored = view.objects().filter(|object| self.objects.iter().all(|own| own.oid != object.oid));
+        stored
+            .chain(&self.objects)
+            .filter(|object| self.shows(&object.namespace) && !self.dropped_objects.contains(&object.oid))
+    }
+
+    fn shows(&self, namespace: &str) -> bool {
+        workspace_of(namespace).is_none() || self.temporary.as_deref() == Some(namespace)
+    }
+}
+
+/// A table without the columns that the transaction has dropped.
+pub(crate) fn without_hidden(mut table: Arc<Table>) -> Arc<Table> {
+    if has_hidden(&table) {
+        Arc::make_mut(&mut table).schema.columns.retain(|column| !column.is_hidden());
+    }
+    table
+}
+
+pub(crate) fn has_hidden(table: &Table) -> bool {
+    table.schema.columns.last().is_some_and(meridian_proto::schema::Column::is_hidden)
 }
 
 /// Commands of functions in a transaction block, which the session makes a part of the transaction's DDL.
@@ -74,40 +123,6 @@ impl Deferred {
     }
 }
 
-/// A table that a statement refers to.
-#[derive(Clone, Debug)]
-pub(crate) enum Found {
-    Stored(Arc<Table>),
-    /// Index into [`Overlay::created`].
-    Pending(usize),
-}
-
-impl Overlay {
-    /// Whether the transaction has changed no table or other object.
-    pub(crate) fn is_empty(&self) -> bool {
-        self.created.is_empty()
-            && self.dropped.is_empty()
-            && self.altered.is_empty()
-            && self.objects.is_empty()
-            && self.dropped_objects.is_empty()
-            && self.jobs.is_empty()
-    }
-
-    pub(crate) fn find(&self, view: &CatalogView, namespace: &str, name: &str) -> Option<Found> {
-        let own = |pending: &Pending| pending.table.namespace == namespace && pending.table.name == name;
-        if let Some(index) = self.created.iter().position(own) {
-            return Some(Found::Pending(index));
-        }
-        self.table(view.table_by_name(namespace, name)?).map(Found::Stored)
-    }
-
-    /// A table of the catalog with the transaction's changes; `None` if it was dropped.
-    pub(crate) fn table(&self, table: &Arc<Table>) -> Option<Arc<Table>> {
-        let table = self.altered.get(&table.id).unwrap_or(table);
-        (!self.dropped.contains(&table.id)).then(|| Arc::clone(table))
-    }
-}
-
 /// The catalog of one statement.
 #[derive(Clone, Debug)]
 pub(crate) struct StatementCatalog {
@@ -118,8 +133,10 @@ pub(crate) struct StatementCatalog {
     pub source: Arc<dyn FragmentSource>,
     pub upkeep: Arc<dyn Upkeep>,
     pub database: String,
-    /// Whether names without a schema are searched in `public`.
-    pub searches_public: bool,
+    /// Schemas in which names without one are searched, after the temporary schema.
+    pub search_path: Vec<String>,
+    /// Whether names are those of a view's text, which temporary tables must not shadow.
+    pub is_in_view: bool,
     /// Whether plans may use specialized leaves instead of the plain scan.
     pub leaves: bool,
     /// Settings of the session, which the system catalogs show.
@@ -140,6 +157,10 @@ impl NamedTables {
         self.lock().entry(table.id).or_insert_with(|| Arc::clone(table));
     }
 
+    pub(crate) fn ids(&self) -> Vec<TableId> {
+        self.lock().keys().copied().collect()
+    }
+
     /// The name of a table that was dropped or altered since the transaction used it. The transaction must fail then:
     /// its snapshot has no rows for new columns or for a new table of the same name.
     pub(crate) fn changed_in(&self, view: &CatalogView) -> Option<String> {
@@ -155,18 +176,79 @@ impl NamedTables {
 
 impl StatementCatalog {
     /// Finds the table with this name.
-    pub(crate) fn resolve(&self, name: &Name) -> Option<Found> {
-        let namespace = match &name.schema {
-            Some(schema) => schema,
-            None if system::is_system_name(&name.name) => return None,
-            None if self.searches_public => PUBLIC,
-            None => return None,
-        };
-        let found = self.overlay.find(&self.view, namespace, &name.name);
-        if let Some(Found::Stored(table)) = &found {
-            self.named.note(table);
+    pub(crate) fn resolve(&self, name: &Name) -> Option<Arc<Table>> {
+        if name.schema.is_none() && system::is_system_name(&name.name) {
+            return None;
         }
-        found
+        let table = self.overlay.find(&self.view, self.namespace_of(name)?, &name.name)?;
+        self.table(table.id)
+    }
+
+    pub(crate) fn table(&self, id: TableId) -> Option<Arc<Table>> {
+        let stored = self.view.table(id)?;
+        if !self.overlay.created.contains(&id) {
+            self.named.note(stored);
+        }
+        self.overlay.table(stored)
+    }
+
+    /// The schemas in which a name is searched, in order.
+    pub(crate) fn namespaces<'a>(&'a self, name: &'a Name) -> impl Iterator<Item = &'a str> {
+        let schema = name.schema.as_deref();
+        let temporary =
+            self.overlay.temporary.as_deref().filter(|_| schema.map_or(!self.is_in_view, |schema| schema == TEMPORARY));
+        let path = self.search_path.iter().map(String::as_str).filter(move |_| schema.is_none());
+        temporary.into_iter().chain(schema).chain(path)
+    }
+
+    /// Whether a name without a schema may mean an object of this schema.
+    pub(crate) fn searches(&self, namespace: &str) -> bool {
+        self.overlay.temporary.iter().chain(&self.search_path).any(|searched| searched == namespace)
+    }
+
+    /// The first searched schema that has a table or an object of this name.
+    pub(crate) fn namespace_of<'a>(&'a self, name: &'a Name) -> Option<&'a str> {
+        self.namespaces(name).find(|namespace| {
+            self.overlay.find(&self.view, namespace, &name.name).is_some()
+                || self.object_in(namespace, &name.name).is_some()
+        })
+    }
+
+    fn object_in(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {
+        self.overlay
+            .objects_of(&self.view)
+            .find(|object| object.name == name && object.namespace == namespace && object.kind != ObjectKind::Schema)
+    }
+
+    /// The catalog with one more relation, which the statement has made for itself.
+    pub(crate) fn with_result(&self, name: &str, rows: Arc<dyn TableProvider>) -> Self {
+        let mut catalog = self.clone();
+        Arc::make_mut(&mut catalog.overlay).results.push((name.to_owned(), rows));
+        catalog
+    }
+
+    /// All stored columns of a table, hidden ones included.
+    pub(crate) fn stored_rows(&self, table: &Arc<Table>) -> Arc<dyn TableProvider> {
+        Arc::new(MeridianTable::new(Arc::clone(table), self.reader()))
+    }
+
+    fn provider(&self, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
+        let rows = self.stored_rows(table);
+        if !has_hidden(table) {
+            return Some(rows);
+        }
+        let shown = 0..table.schema.columns.iter().filter(|column| !column.is_hidden()).count();
+        let scan =
+            LogicalPlanBuilder::scan("stored", provider_as_source(rows), None).and_then(|scan| scan.select(shown));
+        Some(Arc::new(ViewTable::new(scan.and_then(LogicalPlanBuilder::build).ok()?, None)))
+    }
+
+    /// All comments by object and column, with the transaction's changes.
+    pub(crate) fn comments(&self) -> BTreeMap<(u32, ColumnId), &str> {
+        let all = self.view.comments().map(AsRef::as_ref).chain(&self.overlay.comments);
+        let mut all: BTreeMap<_, _> = all.map(|of: &Comment| ((of.object, of.column), of.text.as_str())).collect();
+        all.retain(|_, text| !text.is_empty());
+        all
     }
 
     pub(crate) fn settings(&self) -> MutexGuard<'_, Settings> {
@@ -178,57 +260,22 @@ impl StatementCatalog {
         TableReader { view: Arc::clone(&self.view), source: Arc::clone(&self.source), leaves: self.leaves }
     }
 
-    fn provider(&self, found: Found) -> Option<Arc<dyn TableProvider>> {
-        match found {
-            Found::Stored(table) => Some(Arc::new(MeridianTable::new(table, self.reader()))),
-            Found::Pending(index) => {
-                let pending = &self.overlay.created[index];
-                let schema = pending.table.schema.arrow();
-                MemTable::try_new(schema, vec![pending.rows.clone()])
-                    .ok()
-                    .map(|t| Arc::new(t) as Arc<dyn TableProvider>)
-            }
-        }
-    }
-
-    /// Sequences, views and schemas, with the transaction's changes.
+    /// Sequences, views, types and schemas, with the transaction's changes.
     pub(crate) fn objects(&self) -> Vec<Arc<Object>> {
-        let is_left = |object: &&Arc<Object>| {
-            let is_replaced = self.overlay.objects.iter().any(|own| own.oid == object.oid);
-            !is_replaced && !self.overlay.dropped_objects.contains(&object.oid)
-        };
-        self.view.objects().filter(is_left).chain(&self.overlay.objects).cloned().collect()
+        self.overlay.objects_of(&self.view).cloned().collect()
     }
 
-    /// Finds the sequence or view with this name.
+    /// Finds the sequence, view or type with this name.
     pub(crate) fn object(&self, name: &Name) -> Option<Arc<Object>> {
-        let namespace = match &name.schema {
-            Some(schema) => schema.as_str(),
-            None if self.searches_public => PUBLIC,
-            None => return None,
-        };
-        let is_it = |object: &Arc<Object>| {
-            object.namespace == namespace && object.name == name.name && !matches!(object.kind, ObjectKind::Schema)
-        };
-        self.objects().into_iter().find(is_it)
+        self.object_in(self.namespace_of(name)?, &name.name).cloned()
     }
 
     /// Finds a table to write to; fails if there is none.
-    pub(crate) fn target(&self, name: &Name) -> Result<(Found, Arc<Table>), SqlError> {
-        let found = self.resolve(name).ok_or_else(|| name.not_found())?;
-        let table = self.table_of(&found);
-        Ok((found, table))
-    }
-
-    pub(super) fn all(&self) -> BTreeMap<(String, String), Found> {
-        let mut all = BTreeMap::new();
-        for table in self.view.tables().filter_map(|table| self.overlay.table(table)) {
-            all.insert((table.namespace.clone(), table.name.clone()), Found::Stored(table));
-        }
-        for (index, pending) in self.overlay.created.iter().enumerate() {
-            all.insert((pending.table.namespace.clone(), pending.table.name.clone()), Found::Pending(index));
-        }
-        all
+    pub(crate) fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+        self.resolve(name).ok_or_else(|| match self.object(name) {
+            Some(_) => SqlError::new("42809", format!("\"{}\" is not a table", name.name)),
+            None => name.not_found(),
+        })
     }
 }
 
@@ -238,10 +285,14 @@ impl Relations for StatementCatalog {
     }
 
     fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {
-        Some(Box::new(self.of_view(schema, name)))
+        // A view's text names the schema of every relation outside of `public`.
+        Some(Box::new(Self { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..self.of_view(schema, name) }))
     }
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
+        if let Some((_, rows)) = self.overlay.results.iter().rev().find(|(result, _)| result == name) {
+            return Some(Arc::clone(rows));
+        }
         if let Some(table) = system_table(self, schema, name) {
             return Some(table);
         }
@@ -249,14 +300,14 @@ impl Relations for StatementCatalog {
             return information_table(self, name);
         }
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        self.resolve(&name).map_or_else(|| system::sequence_table(self, &name), |found| self.provider(found))
+        self.resolve(&name).map_or_else(|| system::sequence_table(self, &name), |table| self.provider(&table))
     }
 
     fn view(&self, schema: Option<&str>, name: &str) -> Option<View> {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         match &self.object(&name)?.kind {
             ObjectKind::View(view) => Some(view.clone()),
-            ObjectKind::Sequence(_) | ObjectKind::Schema => None,
+            ObjectKind::Sequence(_) | ObjectKind::Enum(_) | ObjectKind::Schema => None,
         }
     }
 
@@ -273,6 +324,16 @@ impl Relations for StatementCatalog {
 
     fn objects(&self) -> Arc<dyn Objects> {
         Arc::new(StatementObjects::new(self.clone()))
+    }
+
+    fn enums(&self) -> Enums {
+        let of = |object: &Arc<Object>| {
+            let ObjectKind::Enum(labels) = &object.kind else { return None };
+            let (namespace, name) = (object.namespace.clone(), object.name.clone());
+            let is_visible = self.namespace_of(&Name { schema: None, name: name.clone() }) == Some(&namespace);
+            Some(Arc::new(EnumType { oid: object.oid, namespace, name, is_visible, labels: labels.clone() }))
+        };
+        Enums(self.overlay.objects_of(&self.view).filter_map(of).collect())
     }
 
     fn time_type(&self, relation: &str) -> Result<SqlType, SqlError> {

@@ -18,9 +18,10 @@ use datafusion::physical_plan::{
 use meridian_fragment::ChunkScanExec;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
 
-use super::catalog::{Found, StatementCatalog};
+use super::catalog::StatementCatalog;
 use super::filled::filled;
 use super::table::{TableReader, leaf_of, predicates};
 use crate::at_once::scan_at_once;
@@ -69,7 +70,11 @@ impl Relations for OpenCatalog<'_> {
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        let Found::Stored(table) = self.catalog.resolve(&name)? else { return None };
+        let table = self.catalog.resolve(&name)?;
+        // A plan contains the labels of enum types, which may change without the table.
+        if table.schema.columns.iter().any(|column| column.modifier.and_then(Modifier::enum_oid).is_some()) {
+            return None;
+        }
         let schema = table.schema.arrow();
         let mut found = self.found.lock().unwrap_or_else(PoisonError::into_inner);
         if !found.iter().any(|(known, _)| *known == name) {

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use meridian_proto::ChunkId;
 use meridian_proto::catalog::{Chunk, ChunkState, Hypertable, Table};
 
-use super::catalog::{Found, StatementCatalog};
+use super::catalog::{StatementCatalog, without_hidden};
 use crate::error::SqlError;
 use crate::sql::statement::Name;
 
@@ -56,7 +56,7 @@ impl StatementCatalog {
         let name = Name::parse(text)?;
         let found = match &name.schema {
             Some(schema) if schema == INTERNAL => self.chunk_by_name(&name.name),
-            _ => self.resolve(&name).map(|found| Relation::Table(self.table_of(&found))),
+            _ => self.resolve(&name).map(Relation::Table),
         };
         found.ok_or_else(|| name.not_found())
     }
@@ -107,14 +107,10 @@ impl StatementCatalog {
 
     /// All tables, sorted by schema and name.
     pub(crate) fn tables(&self) -> Vec<Arc<Table>> {
-        self.all().into_values().map(|found| self.table_of(&found)).collect()
-    }
-
-    pub(crate) fn table_of(&self, found: &Found) -> Arc<Table> {
-        match found {
-            Found::Stored(table) => Arc::clone(table),
-            Found::Pending(index) => Arc::clone(&self.overlay.created[*index].table),
-        }
+        let mut tables: Vec<_> =
+            self.view.tables().filter_map(|table| self.overlay.table(table)).map(without_hidden).collect();
+        tables.sort_by(|one, other| (&one.namespace, &one.name).cmp(&(&other.namespace, &other.name)));
+        tables
     }
 }
 

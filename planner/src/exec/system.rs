@@ -12,7 +12,9 @@ mod values;
 mod relations;
 
 mod catalogs;
+mod comments;
 mod constraints;
+mod enums;
 mod information_schema;
 pub(crate) mod keywords;
 mod roles;

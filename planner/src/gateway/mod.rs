@@ -5,6 +5,7 @@ pub mod counters;
 mod jobs;
 pub mod pg;
 pub mod sessions;
+mod workspaces;
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -69,6 +70,7 @@ pub fn start(options: GatewayOptions) -> Gateway {
     let (locks, activity) = (Arc::clone(&context.locks), Arc::clone(&context.activity));
     tokio::spawn(closing.clone().run_until_cancelled_owned(async move { locks.keep_lease(&activity).await }));
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
+    tokio::spawn(closing.clone().run_until_cancelled_owned(workspaces::end_abandoned(Arc::clone(&context))));
     let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone()));
     let door = pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped);
     let accepting = tokio::spawn(pg::accept(Arc::new(door), sql_listener, drain));

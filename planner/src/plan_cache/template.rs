@@ -17,7 +17,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 
 use crate::error::SqlError;
-use crate::exec::catalog::{Found, StatementCatalog};
+use crate::exec::catalog::StatementCatalog;
 use crate::exec::fill::{check_may_be_kept, fill};
 use crate::exec::open_scan::{Filling, OpenCatalog, OpenScanExec};
 use crate::exec::origins::traced_columns;
@@ -73,7 +73,7 @@ impl Tables {
     /// Whether the names still refer to the same, unchanged tables.
     pub(crate) fn hold(&self, catalog: &StatementCatalog) -> bool {
         self.0.iter().all(|(name, table)| match catalog.resolve(name) {
-            Some(Found::Stored(now)) => {
+            Some(now) => {
                 (Arc::ptr_eq(&now, table) || now == *table) && catalog.check_table(&now, Privileges::SELECT).is_ok()
             }
             _ => false,

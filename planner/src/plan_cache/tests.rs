@@ -337,7 +337,7 @@ fn settings_of_the_session_are_part_of_the_plan() {
     }
     bench.catalog.leaves = false;
     assert_ne!(compare(&bench, &plans, &sql(2)), Way::Kept);
-    bench.catalog.searches_public = false;
+    bench.catalog.search_path.clear();
     assert_ne!(compare(&bench, &plans, &sql(2)), Way::Kept);
 }
 

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 use super::Session;
 use super::ddl::done;
 use crate::error::SqlError;
-use crate::exec::catalog::{Found, StatementCatalog};
+use crate::exec::catalog::StatementCatalog;
 use crate::exec::stream::cancellable;
 use crate::outcome::Outcome;
 use crate::sql::statement::AlterTable;
@@ -24,7 +24,7 @@ impl Session {
         self.check_may_write("ALTER TABLE")?;
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
-        let Some(found) = catalog.resolve(&alter.table) else {
+        let Some(table) = catalog.resolve(&alter.table) else {
             let missing = alter.table.not_found();
             if !alter.if_exists {
                 return Err(missing);
@@ -32,7 +32,7 @@ impl Session {
             self.notice("NOTICE", "00000", format!("{}, skipping", missing.message));
             return Ok(done("ALTER TABLE"));
         };
-        let table = catalog.table_of(&found);
+
         catalog.check_table_owner(&table)?;
         let Some(hypertable) = table.hypertable() else {
             return Err(SqlError::new("22023", "unrecognized parameter namespace \"timescaledb\""));
@@ -57,12 +57,7 @@ impl Session {
         };
         let kind = TableKind::Hypertable(Hypertable { compression, ..hypertable.clone() });
         let altered = Arc::new(Table { kind, ..Table::clone(&table) });
-        match found {
-            Found::Stored(_) => {
-                open.overlay.altered.insert(altered.id, altered);
-            }
-            Found::Pending(index) => open.overlay.created[index].table = altered,
-        }
+        open.overlay.altered.insert(altered.id, altered);
         open.ddl.push(command);
         Ok(done("ALTER TABLE"))
     }

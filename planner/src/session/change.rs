@@ -1,48 +1,73 @@
-//! UPDATE, DELETE, TRUNCATE and RETURNING. A query finds the current rows. They are deleted by their values, and new
-//! rows are inserted in the same transaction.
+//! UPDATE and DELETE. A query finds the current rows. They are locked and deleted by their values, and new rows are
+//! inserted in the same transaction.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashSet;
+use std::ops::Range;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{cast, concat_batches, filter_record_batch};
-use arrow::datatypes::{DataType, Int64Type};
+use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
-use futures::StreamExt;
+use futures::TryStreamExt;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::role::Privileges;
 use meridian_proto::row_hash::row_hashes;
-use meridian_proto::{ColumnId, Refusal, SqlType};
+use meridian_proto::schema::Column;
+use meridian_proto::{ColumnId, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::constraints::referring;
 use super::keeper::has_references;
-use super::query::{PlannedQuery, check_parameters, types_of};
-use super::rows::{RowMaker, assign, positions, read_by};
-use super::transaction::Moment;
+use super::query::{analyse, check_parameters, types_of};
+use super::returning::Written;
+use super::rows::{RowMaker, assign, check_updatable, read_by};
+use super::sink::commit_own;
+use super::statement::{Described, learn_all};
 use super::write::{learn, literals};
 use crate::error::SqlError;
-use crate::exec::catalog::{Found, Overlay, Pending, StatementCatalog};
-use crate::exec::stream::{cancellable, check, start};
-use crate::outcome::Outcome;
-use crate::sql::change::Change;
+use crate::exec::catalog::{StatementCatalog, has_hidden};
+use crate::exec::stream::start;
+use crate::outcome::{Outcome, RowStream};
+use crate::sql::change::{Change, STORED, is_default, parameter_number, value_name};
 use crate::sql::plan::{Planning, bind};
-use crate::sql::statement::Name;
+use crate::sql::returning::Returning;
 
-/// Maximum number of attempts for a statement that conflicts with concurrent changes. Each attempt reads a new snapshot
-/// (R20).
-const TRIES_MAX: u32 = 50;
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
+const PORTION_BYTES: usize = 16 << 20;
 
-/// The rows that a statement deletes and inserts.
+/// The running query of an UPDATE or DELETE.
+pub(super) struct Search {
+    pub table: Arc<Table>,
+    rows: RowStream,
+    /// Builds the new rows; `None` for DELETE.
+    maker: Option<RowMaker>,
+    /// Positions in the table of the computed columns, which are the query's last.
+    computed: Vec<usize>,
+    /// Positions in the query of the columns that RETURNING needs from other tables.
+    carried: Range<usize>,
+    /// The table's columns and the carried ones.
+    written: SchemaRef,
+    returning: Option<Returning>,
+    /// Numbers or hashes of the rows so far; `None` if the query cannot repeat a row.
+    seen: Option<HashSet<u128>>,
+    is_numbered: bool,
+    /// Whether the join has found a row twice.
+    pub has_repeated: bool,
+    is_done: bool,
+    memory: MemoryReservation,
+}
+
+/// The rows that a statement deletes and inserts, and those for its RETURNING.
 pub(super) struct Changed {
     pub gone: RecordBatch,
     pub come: RecordBatch,
+    written: RecordBatch,
 }
 
 impl Session {
@@ -53,229 +78,212 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(change.tag())?;
-        let mut pause = PAUSE_MIN;
-        for _ in 1..TRIES_MAX {
-            let mut has_staged = false;
-            let result = self.change_once(change, parameters, cancel, &mut has_staged).await;
-            // Within a transaction that keeps its snapshot, or after rows were sent, a retry of this statement alone is
-            // not enough.
-            let runs_again = self.transaction.is_none() || !(has_staged || self.keeps_snapshot());
-            match result {
-                Err(error) if error.sqlstate == "40001" && runs_again => {}
-                result => return result,
+        let moment = self.moment(cancel).await?;
+        let catalog = self.statement_catalog(&moment);
+        let mut search = self.search(change, &catalog, parameters, cancel).await?;
+        let table = Arc::clone(&search.table);
+        let touches_keys = touches_keys(change, &table);
+        let follows = touches_keys && has_references(&table, &catalog);
+        // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
+        let is_whole = change.returning.is_some()
+            || touches_keys && (change.values.is_some() || !referring(&catalog, table.id).is_empty());
+        let (mut own, mut count, mut outcome) = (None, 0, None);
+        while !search.is_done {
+            let Changed { gone, come, written } =
+                search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
+            if let Some(returning) = &search.returning {
+                let written = Written { table: &table, rows: written, catalog: &catalog };
+                outcome = Some(self.returned(returning, written, parameters, change.tag(), cancel).await?);
             }
-            let wait = async {
-                tokio::time::sleep(pause).await;
-                Ok::<_, Refusal>(())
+            count += gone.num_rows();
+            let is_all = search.is_done && self.transaction.is_none();
+            let mut keeper = self.keeper(own.take(), &catalog, moment.command, cancel);
+            let applied = match follows && is_whole {
+                true => Box::pin(keeper.apply(&table, gone, come, &moment)).await,
+                false => keeper.replace(&table, &gone, &come, &moment, is_all).await,
             };
-            cancellable(cancel, wait).await?;
-            pause = (pause * 2).min(PAUSE_MAX);
+            own = self.give_back(keeper);
+            applied?;
         }
-        self.change_once(change, parameters, cancel, &mut false).await
+        commit_own(own).await?;
+        Ok(outcome.unwrap_or_else(|| Outcome::Done { tag: format!("{} {count}", change.tag()) }))
     }
 
-    /// Infers parameter types. A parameter that is a column's new value gets the column's type.
-    pub(super) async fn known_of_change(
-        &mut self,
+    /// Starts the query for the rows to change.
+    pub(super) async fn search(
+        &self,
+        change: &Change,
+        catalog: &StatementCatalog,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Search, SqlError> {
+        let table = catalog.target(&change.target.name)?;
+        self.check_unclaimed(&catalog.view)?;
+        catalog.check_table(&table, if change.values.is_some() { Privileges::UPDATE } else { Privileges::DELETE })?;
+        let values = change.values.as_deref().unwrap_or_default();
+        check_updatable(&table, values)?;
+        let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
+        let catalog = with_stored(catalog, &table);
+        let planning = self.planning(&catalog).with_parameters(parameters);
+        let (query, returning, carried) = queries(change, &table, &planning, &types_of(parameters))?;
+        let plan = planning.query(&query, &types_of(parameters))?;
+        check_parameters(&plan, parameters)?;
+        let plan = planning.analyze(valued(bind(plan, parameters)?, &table, carried.end, &computed, &planning)?)?;
+        let written = written_schema(&table, &plan, carried.clone());
+        let is_reset = |position: &usize| {
+            values.iter().any(|(name, value)| is_default(value) && *name == table.schema.columns[*position].name)
+        };
+        let given = (0..table.schema.columns.len()).filter(|position| !is_reset(position)).collect();
+        let maker = change
+            .values
+            .as_ref()
+            .map(|_| RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base))
+            .transpose()?;
+        let rows = start(self.physical(&planning.optimize(plan)?, cancel).await?, &self.gateway, cancel)?;
+        let (seen, is_numbered) = ((!change.others.is_empty()).then(HashSet::new), change.is_numbered(&table));
+        let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
+        Ok(Search {
+            table,
+            rows,
+            maker,
+            computed,
+            carried,
+            written,
+            returning,
+            seen,
+            is_numbered,
+            has_repeated: false,
+            is_done: false,
+            memory,
+        })
+    }
+
+    /// Describes an UPDATE or DELETE. A parameter that is a column's new value gets the column's type.
+    pub(super) fn describe_change(
+        &self,
+        catalog: &StatementCatalog,
         change: &Change,
         known: &[Option<SqlType>],
-    ) -> Result<Vec<Option<SqlType>>, SqlError> {
-        let mut known = known.to_vec();
-        let catalog = self.describing_catalog(false).await?;
-        // An unknown table may be too new for this catalog. The planner of the query looks for it again.
-        let Ok((_, table)) = catalog.target(&change.table) else { return Ok(known) };
-        for (number, column) in &change.parameters {
-            if let Some(position) = table.schema.position(column) {
-                learn(&mut known, *number, &table.schema.columns[position].sql_type);
+    ) -> Result<Described, SqlError> {
+        let (table, mut known) = (catalog.target(&change.target.name)?, known.to_vec());
+        for (name, value) in change.computed() {
+            if let (Some(number), Some(position)) = (parameter_number(value), table.schema.position(name)) {
+                learn(&mut known, number, &table.schema.columns[position].sql_type);
             }
         }
-        Ok(known)
-    }
-
-    async fn change_once(
-        &mut self,
-        change: &Change,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-        has_staged: &mut bool,
-    ) -> Result<Outcome, SqlError> {
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
-        let (target, table) = catalog.target(&change.table)?;
-        let needed = if change.columns.is_some() { Privileges::UPDATE } else { Privileges::DELETE };
-        catalog.check_table(&table, needed)?;
-        let changed = self.find_rows(change, &table, &catalog, parameters, cancel).await?;
-        check(cancel)?;
-        let count = changed.gone.num_rows();
-        if count > 0 && (self.transaction.is_some() || needs_keeper(change, &table, &catalog)) {
-            self.keep_and_send(&target, &changed, &moment, &catalog, cancel, has_staged).await?;
-        } else if count > 0 {
-            // Not cancelled, since the outcome would be unknown.
-            self.send_changes(&table, &changed, &moment).await?;
-        }
-        let Some(returning) = &change.returning else {
-            return Ok(Outcome::Done { tag: format!("{} {count}", change.tag()) });
+        let catalog = &with_stored(catalog, &table);
+        let planning = self.planning(catalog);
+        let (query, returning, carried) = queries(change, &table, &planning, &known)?;
+        let (found, _) = analyse(&planning, &query, &known)?;
+        learn_all(&mut known, found);
+        let schema = match carried.is_empty() {
+            true => table.schema.arrow(),
+            false => written_schema(&table, &planning.analyze(planning.query(&query, &known)?)?, carried),
         };
-        let written = if change.columns.is_some() { changed.come } else { changed.gone };
-        self.returned(returning, &table, vec![written], &catalog, parameters, change.tag(), cancel).await
-    }
-
-    /// Finds the rows to change, and computes the new ones.
-    async fn find_rows(
-        &self,
-        change: &Change,
-        table: &Arc<Table>,
-        catalog: &StatementCatalog,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Changed, SqlError> {
-        let width = table.schema.columns.len();
-        let kept = width + usize::from(change.is_joined);
-        // An empty list would stand for all columns.
-        let named = change.columns.as_deref().filter(|columns| !columns.is_empty());
-        let given = named.map(|columns| positions(table, columns)).transpose()?.unwrap_or_default();
-        let (plan, maker) = {
-            let planning = Planning::new(&self.gateway.base, self.environment(), catalog).with_parameters(parameters);
-            let plan = planning.query(&change.rows, &types_of(parameters))?;
-            check_parameters(&plan, parameters)?;
-            let plan = valued(bind(plan, parameters)?, table, kept, &given, &planning)?;
-            let has_default = |position: &usize| change.defaults.contains(&table.schema.columns[*position].name);
-            let kept = (0..width).filter(|position| !has_default(position)).collect();
-            let maker = RowMaker::new(Arc::clone(table), kept, &planning, &self.gateway.base)?;
-            (planning.optimize(planning.analyze(plan)?)?, maker)
-        };
-        let plan = self.physical(&plan, cancel).await?;
-        let mut rows = start(plan, &self.gateway, cancel)?;
-        let (mut gone, mut come) = (Vec::new(), Vec::new());
-        let mut known = HashSet::new();
-        while let Some(batch) = rows.next().await {
-            let mut batch = batch?;
-            if change.is_joined {
-                batch = first_of_each(&batch, width, &mut known)?;
-            }
-            let old: Vec<ArrayRef> = batch.columns()[..width].to_vec();
-            if change.columns.is_some() {
-                let mut new = old.clone();
-                given.iter().enumerate().for_each(|(at, column)| new[*column] = Arc::clone(batch.column(kept + at)));
-                let new: Vec<ArrayRef> = maker.given.iter().map(|position| Arc::clone(&new[*position])).collect();
-                come.push(maker.complete(&new, batch.num_rows())?);
-            }
-            gone.push(whole(table, old, batch.num_rows())?);
-        }
-        let schema = table.schema.arrow();
-        Ok(Changed { gone: concat_batches(&schema, &gone)?, come: concat_batches(&schema, &come)? })
-    }
-
-    /// Applies the changes with locks and checks of all constraints.
-    async fn keep_and_send(
-        &mut self,
-        target: &Found,
-        changed: &Changed,
-        moment: &Moment,
-        catalog: &StatementCatalog,
-        cancel: &CancellationToken,
-        has_staged: &mut bool,
-    ) -> Result<(), SqlError> {
-        let format = self.format();
-        let mut keeper = self.keeper(None, catalog, moment.command, cancel);
-        let applied = keeper.apply(target, changed.gone.clone(), changed.come.clone(), moment, &format).await;
-        *has_staged = keeper.has_staged;
-        let own = self.give_back(keeper)?;
-        applied?;
-        if let Some(own) = own {
-            own.commit().await.map_err(Refusal::from)?;
-        }
-        Ok(())
-    }
-
-    async fn send_changes(&mut self, table: &Arc<Table>, changed: &Changed, moment: &Moment) -> Result<(), SqlError> {
-        let (Changed { gone, come }, stamp) = (changed, moment.stamp());
-        let mut own = self.gateway.transactions.begin();
-        own.change(table, gone, come, stamp, true).await?;
-        own.commit().await.map_err(Refusal::from)?;
-        Ok(())
-    }
-
-    /// Changes rows of a table that this transaction created. Those rows are still in the session's memory.
-    pub(super) fn change_pending(&mut self, index: usize, table: &Table, changed: &Changed) -> Result<(), SqlError> {
-        let mut gone: HashMap<u128, usize> = HashMap::new();
-        hashes(table, &changed.gone)?.into_iter().for_each(|hash| *gone.entry(hash).or_default() += 1);
-        let Some(open) = &mut self.transaction else { return Ok(()) };
-        let rows = &mut open.overlay.created[index].rows;
-        for batch in rows.iter_mut() {
-            let is_left = |hash: u128| {
-                !gone.get_mut(&hash).is_some_and(|left| {
-                    let is_gone = *left > 0;
-                    *left -= usize::from(is_gone);
-                    is_gone
-                })
-            };
-            let is_left: Vec<bool> = hashes(table, batch)?.into_iter().map(is_left).collect();
-            *batch = filter_record_batch(batch, &BooleanArray::from(is_left))?;
-        }
-        rows.push(changed.come.clone());
-        Ok(())
-    }
-
-    pub(super) async fn truncate(&mut self, names: &[Name], cancel: &CancellationToken) -> Result<Outcome, SqlError> {
-        self.check_may_write("TRUNCATE TABLE")?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
-        let targets = names.iter().map(|name| catalog.target(name)).collect::<Result<Vec<_>, _>>()?;
-        targets.iter().try_for_each(|(_, table)| catalog.check_table(table, Privileges::TRUNCATE))?;
-        let mut own = self.transaction.is_none().then(|| self.gateway.transactions.begin());
-        for (target, table) in &targets {
-            match (target, &mut self.transaction, &mut own) {
-                (Found::Pending(index), Some(open), _) => open.overlay.created[*index].rows.clear(),
-                (Found::Stored(_), Some(open), _) => {
-                    let writes = open.writes.get_or_insert_with(|| self.gateway.transactions.begin());
-                    writes.empty(table, moment.stamp(), false).await?;
-                }
-                (_, _, Some(own)) => own.empty(table, moment.stamp(), targets.len() == 1).await?,
-                _ => {}
-            }
-        }
-        if let Some(own) = own {
-            own.commit().await.map_err(Refusal::from)?;
-        }
-        Ok(Outcome::Done { tag: "TRUNCATE TABLE".to_owned() })
-    }
-
-    /// Runs the query of RETURNING with the written rows in place of the table.
-    #[expect(clippy::too_many_arguments, reason = "one statement's whole state")]
-    pub(super) async fn returned(
-        &self,
-        returning: &ast::Query,
-        table: &Arc<Table>,
-        rows: Vec<RecordBatch>,
-        catalog: &StatementCatalog,
-        parameters: &[ScalarValue],
-        tag: &'static str,
-        cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        let mut overlay = Overlay::clone(&catalog.overlay);
-        overlay.created.insert(0, Pending { table: Arc::clone(table), rows });
-        let catalog = StatementCatalog { overlay: Arc::new(overlay), ..catalog.clone() };
-        let PlannedQuery { columns, plan, .. } =
-            self.plan_by(&catalog, self.environment(), returning, parameters, cancel).await?;
-        let schema = plan.schema();
-        let rows = start(plan, &self.gateway, cancel)?;
-        Ok(Outcome::Rows { columns, schema, rows, tag })
+        self.describe_returning(
+            returning.as_ref(),
+            Written { table: &table, rows: RecordBatch::new_empty(schema), catalog },
+            known,
+        )
     }
 }
 
-/// Whether the change affects constraints of any table. If not, a statement outside of a transaction needs no locks.
-fn needs_keeper(change: &Change, table: &Table, catalog: &StatementCatalog) -> bool {
-    let all = catalog.tables();
-    let Some(columns) = &change.columns else { return has_references(table, &all) };
-    let given = |id: &ColumnId| {
-        table
-            .schema
-            .column(*id)
-            .is_some_and(|column| columns.contains(&column.name) || change.defaults.contains(&column.name))
+impl Search {
+    /// Reads rows until they have this size, or the query ends.
+    pub(super) async fn next_portion(&mut self, bytes_max: usize) -> Result<Changed, SqlError> {
+        let (mut gone, mut written) = (Vec::new(), Vec::new());
+        let width = self.table.schema.columns.len();
+        self.memory.free();
+        while self.memory.size() < bytes_max {
+            let Some(batch) = self.rows.try_next().await? else {
+                self.is_done = true;
+                break;
+            };
+            let batch = self.first_of_each(batch)?;
+            // A batch may share large buffers with others, so only its own part counts.
+            let bytes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
+            self.memory.try_grow(bytes.sum::<Result<usize, _>>()?)?;
+            gone.push(whole_rows(&self.table, batch.columns()[..width].to_vec(), batch.num_rows())?);
+            written.push(self.written_rows(&batch)?);
+        }
+        let gone = concat_batches(&self.table.schema.arrow(), &gone)?;
+        let written =
+            concat_batches(&self.written, written.iter().filter(|_| self.maker.is_some() || self.returning.is_some()))?;
+        let come =
+            if self.maker.is_some() { written.project(&(0..width).collect::<Vec<_>>())? } else { gone.slice(0, 0) };
+        Ok(Changed { gone, come, written })
+    }
+
+    fn written_rows(&self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
+        let mut columns = batch.columns()[..self.table.schema.columns.len()].to_vec();
+        if let Some(maker) = &self.maker {
+            for (position, values) in self.computed.iter().zip(&batch.columns()[self.carried.end..]) {
+                columns[*position] = Arc::clone(values);
+            }
+            let given: Vec<ArrayRef> = maker.given.iter().map(|position| Arc::clone(&columns[*position])).collect();
+            columns = maker.complete(&given, batch.num_rows())?.columns().to_vec();
+        }
+        columns.extend_from_slice(&batch.columns()[self.carried.clone()]);
+        Ok(RecordBatch::try_new(Arc::clone(&self.written), columns)?)
+    }
+
+    /// Keeps only the first match for each row of the target table.
+    fn first_of_each(&mut self, batch: RecordBatch) -> Result<RecordBatch, SqlError> {
+        let Some(seen) = &mut self.seen else { return Ok(batch) };
+        let identities = if self.is_numbered {
+            let numbers = cast(batch.column(self.table.schema.columns.len()), &DataType::Int64)?;
+            numbers.as_primitive::<Int64Type>().values().iter().map(|number| *number as u128).collect()
+        } else {
+            hashes_of_rows(&self.table, &batch)?
+        };
+        let is_first: Vec<bool> = identities.into_iter().map(|identity| seen.insert(identity)).collect();
+        self.has_repeated |= is_first.contains(&false);
+        Ok(filter_record_batch(&batch, &BooleanArray::from(is_first))?)
+    }
+}
+
+/// The catalog in which the query finds the hidden columns, too. A deletion names a row by all stored values.
+fn with_stored(catalog: &StatementCatalog, table: &Arc<Table>) -> StatementCatalog {
+    if has_hidden(table) { catalog.with_result(STORED, catalog.stored_rows(table)) } else { catalog.clone() }
+}
+
+/// The query for the rows, RETURNING, and the positions of the columns that the query carries for RETURNING.
+fn queries(
+    change: &Change,
+    table: &Table,
+    planning: &Planning,
+    types: &[Option<SqlType>],
+) -> Result<(ast::Query, Option<Returning>, Range<usize>), SqlError> {
+    let (mut returning, mut carried) = (change.returning.clone(), Vec::new());
+    if let Some(returning) = returning.as_mut().filter(|_| !change.others.is_empty()) {
+        let columns_of = |query: &ast::Query| {
+            Ok(planning.query(query, types)?.schema().fields().iter().map(|of| of.name().clone()).collect())
+        };
+        (*returning, carried) = returning.joined(table, &change.others, &columns_of)?;
+    }
+    let first = table.schema.columns.len() + usize::from(change.is_numbered(table));
+    Ok((change.rows(table, &carried)?, returning, first..first + carried.len()))
+}
+
+fn written_schema(table: &Table, plan: &LogicalPlan, carried: Range<usize>) -> SchemaRef {
+    let carried = plan.schema().fields()[carried].iter().enumerate();
+    let carried =
+        carried.map(|(index, field)| Field::clone(field).with_name(value_name(index).value).with_nullable(true));
+    Arc::new(Schema::new(table.schema.columns.iter().map(Column::field).chain(carried).collect::<Vec<_>>()))
+}
+
+/// Whether the change may affect a key or a foreign key.
+fn touches_keys(change: &Change, table: &Table) -> bool {
+    let may_change = |id: &ColumnId| {
+        let is_set = |(name, _): &(String, _)| table.schema.column(*id).is_some_and(|column| column.name == *name);
+        matches!(table.generated(*id), Some(GeneratedKind::Stored(_)))
+            || change.values.as_ref().is_none_or(|values| values.iter().any(is_set))
     };
-    let is_check = |constraint: &&Constraint| matches!(constraint.kind, ConstraintKind::Check(_));
-    table.constraints.iter().filter(|constraint| !is_check(constraint)).any(|of| of.columns.iter().any(given))
+    table
+        .constraints
+        .iter()
+        .filter(|of| of.key().is_some() || of.foreign().is_some())
+        .any(|of| of.columns.iter().any(may_change))
 }
 
 /// Keeps the first `kept` columns, and converts the others to values for the table's columns `given`.
@@ -303,20 +311,12 @@ fn valued(
     Ok(LogicalPlanBuilder::from(plan).project(exprs)?.build()?)
 }
 
-/// Keeps only the first match for each row of the target table. `number` is the column with the row's number.
-fn first_of_each(batch: &RecordBatch, number: usize, known: &mut HashSet<i64>) -> Result<RecordBatch, SqlError> {
-    let numbers = cast(batch.column(number), &DataType::Int64)?;
-    let numbers = numbers.as_primitive::<Int64Type>();
-    let is_first: Vec<bool> = numbers.values().iter().map(|number| known.insert(*number)).collect();
-    Ok(filter_record_batch(batch, &BooleanArray::from(is_first))?)
-}
-
-fn whole(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {
+pub(super) fn whole_rows(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {
     let options = RecordBatchOptions::new().with_row_count(Some(rows));
     Ok(RecordBatch::try_new_with_options(table.schema.arrow(), columns, &options)?)
 }
 
-fn hashes(table: &Table, batch: &RecordBatch) -> Result<Vec<u128>, SqlError> {
+pub(super) fn hashes_of_rows(table: &Table, batch: &RecordBatch) -> Result<Vec<u128>, SqlError> {
     let columns = table.schema.columns.iter().map(|column| column.id).zip(batch.columns());
     row_hashes(columns, batch.num_rows()).map_err(|error| SqlError::new("XX000", error.to_string()))
 }

@@ -29,6 +29,8 @@ impl Check {
             let condition = state.create_physical_expr(condition, &columns)?;
             checks.push(Self { name: constraint.name.clone(), condition });
         }
+        // PostgreSQL reports the first violated constraint by name.
+        checks.sort_by(|one, other| one.name.cmp(&other.name));
         Ok(checks)
     }
 

@@ -2,12 +2,15 @@
 //! name get the name that PostgreSQL would choose.
 
 use std::collections::BTreeSet;
+use std::sync::Arc;
 
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
 use meridian_proto::role::Privileges;
+use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
 
+use super::ddl::relation_exists;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::sql::constraints::{ConstraintSpec, SpecKind, columns_in};
@@ -23,15 +26,26 @@ pub(super) fn add_constraints(
     specs: &[ConstraintSpec],
     catalog: &StatementCatalog,
 ) -> Result<(), SqlError> {
+    // A foreign key may refer to a key that is written after it. PostgreSQL checks the primary key first.
+    let mut specs: Vec<_> = specs.iter().collect();
+    specs.sort_by_key(|spec| match spec.kind {
+        SpecKind::Key(key) => u8::from(!key.is_primary),
+        _ => 2,
+    });
     for spec in specs {
         let constraint = constraint(table, spec, catalog)?;
         table.constraints.push(constraint);
     }
-    Ok(())
+    let primary = table.primary_key().map(|key| key.columns.clone()).unwrap_or_default();
+    table.schema.columns.iter_mut().for_each(|column| column.not_null |= primary.contains(&column.id));
+    Ok(table.check_keys()?)
 }
 
 fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) -> Result<Constraint, SqlError> {
-    let taken: BTreeSet<&str> = table.constraints.iter().map(|constraint| constraint.name.as_str()).collect();
+    let neighbours = catalog.tables();
+    let neighbours = neighbours.iter().filter(|other| other.namespace == table.namespace && other.id != table.id);
+    let all: Vec<&Constraint> = neighbours.flat_map(|other| &other.constraints).chain(&table.constraints).collect();
+    let taken: BTreeSet<&str> = all.iter().map(|constraint| constraint.name.as_str()).collect();
     let mut columns = ids(table, &spec.columns)?;
     let (kind, label) = match &spec.kind {
         SpecKind::Key(key) => {
@@ -74,7 +88,47 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
         Some(name) => name.clone(),
         None => default_name(table, &columns, label, &taken),
     };
-    Ok(Constraint { oid: 0, name, columns, kind })
+    let made = Constraint { oid: 0, name, columns, kind };
+    if has_index(&made) && all.iter().any(|other| has_index(other) && other.name == made.name) {
+        return Err(relation_exists(&made.name));
+    }
+    check_constraint_name(table, &made.name)?;
+    Ok(made)
+}
+
+pub(super) fn check_constraint_name(table: &Table, name: &str) -> Result<(), SqlError> {
+    if table.constraints.iter().all(|other| other.name != name) {
+        return Ok(());
+    }
+    Err(SqlError::new("42710", format!("constraint \"{name}\" for relation \"{}\" already exists", table.name)))
+}
+
+pub(super) fn has_index(constraint: &Constraint) -> bool {
+    matches!(constraint.kind, ConstraintKind::Key(_) | ConstraintKind::Index(_))
+}
+
+/// The table that has an index of this name, and the index's position among its constraints.
+pub(super) fn find_index(catalog: &StatementCatalog, name: &Name) -> Option<(Arc<Table>, usize)> {
+    let tables = catalog.tables();
+    let mut searched =
+        catalog.namespaces(name).flat_map(|schema| tables.iter().filter(move |table| table.namespace == schema));
+    searched.find_map(|table| {
+        Some((Arc::clone(table), table.constraints.iter().position(|of| has_index(of) && of.name == name.name)?))
+    })
+}
+
+/// The foreign keys that refer to a table, its own included, each with the table that has it.
+pub(super) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<Table>, Constraint)> {
+    let mut found = Vec::new();
+    for other in catalog.view.tables().filter_map(|other| catalog.overlay.table(other)) {
+        let points = other.constraints.iter().filter(|of| of.foreign().is_some_and(|foreign| foreign.table == table));
+        found.extend(points.map(|constraint| (Arc::clone(&other), constraint.clone())));
+    }
+    found
+}
+
+pub(super) fn foreign_to_hypertable(table: &Table) -> SqlError {
+    SqlError::unsupported(format!("cannot have a foreign key to hypertable \"{}\"", table.name))
 }
 
 pub(super) fn ids(table: &Table, names: &[String]) -> Result<Vec<ColumnId>, SqlError> {
@@ -85,8 +139,7 @@ pub(super) fn ids(table: &Table, names: &[String]) -> Result<Vec<ColumnId>, SqlE
     names.iter().map(id).collect()
 }
 
-/// The table and key that a REFERENCES clause refers to. A reference to the table itself has the id 0, since a new
-/// table has no id yet.
+/// The table and key that a REFERENCES clause refers to. A table that the catalog has yet to create has the id 0.
 fn referred(
     own: &Table,
     name: &Name,
@@ -94,12 +147,19 @@ fn referred(
     catalog: &StatementCatalog,
 ) -> Result<(TableId, Vec<ColumnId>), SqlError> {
     let is_own = name.name == own.name && name.schema.as_ref().is_none_or(|schema| *schema == own.namespace);
-    let found = if is_own { None } else { Some(catalog.target(name)?.1) };
+    let found = if is_own { None } else { Some(catalog.target(name)?) };
     let other = found.as_deref().unwrap_or(own);
     if !is_own {
         catalog.check_table(other, Privileges::REFERENCES)?;
     }
-    let id = if is_own { TableId(0) } else { other.id };
+    if other.hypertable().is_some() {
+        return Err(foreign_to_hypertable(other));
+    }
+    if workspace_of(&own.namespace) != workspace_of(&other.namespace) {
+        let kind = if workspace_of(&own.namespace).is_some() { "temporary" } else { "permanent" };
+        return Err(SqlError::new("42P16", format!("constraints on {kind} tables may reference only {kind} tables")));
+    }
+    let id = other.id;
     if !columns.is_empty() {
         let columns = ids(other, columns).map_err(|error| {
             SqlError::new(

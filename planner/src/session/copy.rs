@@ -11,8 +11,8 @@ use tokio_util::sync::CancellationToken;
 use super::Session;
 use super::copy_condition::CopyCondition;
 use super::query::PlannedQuery;
-use super::rows::{RowMaker, positions};
-use super::write::Sink;
+use super::rows::{RowMaker, positions, why_generated};
+use super::sink::Sink;
 use crate::error::SqlError;
 use crate::exec::stream::start;
 use crate::outcome::{CopyIn, Outcome};
@@ -31,9 +31,14 @@ impl Session {
         let options = self.copy_options(&copy.options)?;
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
-        let (target, table) = catalog.target(&copy.table)?;
+        let table = catalog.target(&copy.table)?;
+        self.check_unclaimed(&moment.view)?;
         catalog.check_table(&table, Privileges::INSERT)?;
-        let given = positions(&table, &copy.columns)?;
+        let mut given = positions(&table, &copy.columns)?;
+        given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
+        if given.len() < copy.columns.len() {
+            return Err(SqlError::new("42P10", "generated columns cannot be used in COPY"));
+        }
         let column = |position: &usize| {
             let column = &table.schema.columns[*position];
             (column.name.clone(), column.sql_type.clone())
@@ -47,7 +52,7 @@ impl Session {
             .transpose()?;
         let maker = RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base)?.with_condition(condition);
         let name = table.name.clone();
-        let sink = Sink::new(target, table, moment).guarded(None, &catalog, cancel);
+        let sink = Sink::new(table, moment, None, &catalog, cancel);
         self.copy = Some(CopyState { sink, maker });
         Ok(Outcome::CopyIn(CopyIn { table: name, options, columns, modifiers }))
     }

@@ -10,8 +10,9 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::statement::schema_of;
+use super::transaction::Moment;
+use super::workspace::path;
 use crate::error::SqlError;
-use crate::exec::catalog::Found;
 use crate::exec::stream::ready;
 use crate::outcome::{Outcome, record_field};
 use crate::sql::statement::SpaceCall;
@@ -25,7 +26,7 @@ impl Session {
         self.check_may_write(call.function)?;
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
-        let (found, table) = catalog.target(&call.table)?;
+        let table = catalog.target(&call.table)?;
         catalog.check_table_owner(&table)?;
         let Some(hypertable) = table.hypertable() else {
             return Err(SqlError::new("TS001", format!("table \"{}\" is not a hypertable", table.name)));
@@ -48,13 +49,20 @@ impl Session {
                  table.",
             )
         };
-        if self.has_rows(&catalog, &found, &moment, cancel).await? {
+        if self.has_rows(&table, &moment, cancel).await? {
             return Err(not_empty());
         }
-        if let Some(open) = &mut self.transaction {
+        if let Some(open) = self.transaction.as_mut().filter(|open| !open.overlay.created.contains(&table.id)) {
             open.push(&catalog.view, Command::ChangeDimensions(change));
         } else {
-            let command = |sealed| Command::ChangeDimensions(ChangeDimensions { sealed, ..change.clone() });
+            let command = |stored: &Table, sealed| {
+                Command::ChangeDimensions(ChangeDimensions {
+                    namespace: stored.namespace.clone(),
+                    table: stored.name.clone(),
+                    sealed,
+                    ..change.clone()
+                })
+            };
             self.propose_sealed(&table, command, not_empty, moment.version, cancel).await?;
         }
         answer(call, &table, hypertable, true)
@@ -63,21 +71,14 @@ impl Session {
     /// Whether a table has a row that the statement sees.
     pub(super) async fn has_rows(
         &mut self,
-        catalog: &crate::exec::catalog::StatementCatalog,
-        found: &Found,
-        moment: &super::transaction::Moment,
+        table: &Table,
+        moment: &Moment,
         cancel: &CancellationToken,
     ) -> Result<bool, SqlError> {
-        let table = match found {
-            Found::Pending(index) => return Ok(!catalog.overlay.created[*index].rows.is_empty()),
-            Found::Stored(table) => table,
-        };
         if moment.view.chunks_of(table.id).next().is_none() {
             return Ok(false);
         }
-        let quote = |name: &str| format!("\"{}\"", name.replace('"', "\"\""));
-        let text = format!("SELECT 1 FROM {}.{} LIMIT 1", quote(&table.namespace), quote(&table.name));
-        self.finds_row(&text, cancel).await
+        Ok(self.rows_of(&format!("SELECT 1 FROM {} LIMIT 1", path(table)), cancel).await?.num_rows() > 0)
     }
 }
 

@@ -6,54 +6,45 @@ mod foreign;
 mod keys;
 mod upsert;
 
-use std::collections::HashSet;
 use std::sync::Arc;
-use std::time::Duration;
 
 use arrow::array::{ArrayRef, RecordBatch};
 use arrow::compute::concat_batches;
-use futures::StreamExt;
+use futures::TryStreamExt;
 use meridian_client::cluster::{Lock, LockWait, Transaction, rows_to_lock};
 use meridian_proto::catalog::Table;
-use meridian_proto::{CommandId, Refusal, TableId, Ts};
+use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
 pub(super) use self::foreign::has_references;
-pub(super) use self::keys::{Admitted, Watch};
+pub(super) use self::keys::{Hashes, Watch};
 pub(super) use self::upsert::{Upsert, learn_types};
 use super::Session;
-use super::change::Changed;
 use super::transaction::{Moment, meta_deadline};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
-use crate::exec::catalog::{Found, StatementCatalog};
+use crate::exec::catalog::StatementCatalog;
 use crate::exec::look_up::rows_like;
 use crate::exec::source::{ClusterSource, ReadStamp};
 use crate::exec::stream::{cancellable, start};
 use crate::sql::environment::Environment;
-
-/// Maximum number of attempts for rows that others change concurrently.
-const TRIES_MAX: u32 = 50;
-const PAUSE_MIN: Duration = Duration::from_millis(2);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
 
 pub(super) struct Keeper {
     pub gateway: Arc<GatewayContext>,
     /// Catalog of the statement.
     pub catalog: StatementCatalog,
     pub writes: Transaction,
+    /// Number with which the next rows are written. Lookups see all rows with lower ones.
     pub command: CommandId,
     pub wait: LockWait,
     /// Whether other transactions may lock the same rows in shared mode, too.
     pub is_shared: bool,
     pub cancel: CancellationToken,
     pub environment: Arc<Environment>,
-    /// Changes of tables that the transaction created: the table's index, deleted rows, inserted rows.
-    pub pending: Vec<(usize, RecordBatch, RecordBatch)>,
-    /// Whether the statement has sent changes. Then it can be retried only if it is the whole transaction.
-    pub has_staged: bool,
-    /// Rows that were changed because of foreign keys.
-    followed: HashSet<(TableId, u128)>,
+    /// Snapshot of a REPEATABLE READ transaction.
+    kept_snapshot: Option<Ts>,
+    /// Referenced keys that were found, and are locked.
+    pub referenced: Hashes,
 }
 
 /// A snapshot taken after locks were acquired, with its catalog.
@@ -76,7 +67,7 @@ impl Session {
             Some(open) => open.writes.take(),
             None => own,
         };
-        let wait = self.settings().lock_timeout().map_or(LockWait::ForEver, LockWait::AtMost);
+        let wait = self.lock_wait();
         Keeper {
             writes: writes.unwrap_or_else(|| self.gateway.transactions.begin()),
             gateway: Arc::clone(&self.gateway),
@@ -86,22 +77,17 @@ impl Session {
             is_shared: false,
             cancel: cancel.clone(),
             environment: self.environment(),
-            pending: Vec::new(),
-            has_staged: false,
-            followed: HashSet::new(),
+            kept_snapshot: self.transaction.as_ref().and_then(|open| open.snapshot).map(|(snapshot, _)| snapshot),
+            referenced: Hashes::default(),
         }
     }
 
     /// Returns the writes to the open transaction. Without one they are returned to the caller.
-    pub(super) fn give_back(&mut self, keeper: Keeper) -> Result<Option<Transaction>, SqlError> {
-        let Some(open) = &mut self.transaction else { return Ok(Some(keeper.writes)) };
+    pub(super) fn give_back(&mut self, keeper: Keeper) -> Option<Transaction> {
+        let Some(open) = &mut self.transaction else { return Some(keeper.writes) };
         open.writes = Some(keeper.writes);
-        let created: Vec<Arc<Table>> = open.overlay.created.iter().map(|of| Arc::clone(&of.table)).collect();
-        for (index, gone, come) in keeper.pending {
-            let table = Arc::clone(&created[index]);
-            self.change_pending(index, &table, &Changed { gone, come })?;
-        }
-        Ok(None)
+        open.command = open.command.max(keeper.command.0 + 1);
+        None
     }
 }
 
@@ -110,36 +96,31 @@ impl Keeper {
         let cluster = &self.gateway.cluster;
         let (snapshot, version) = cancellable(&self.cancel, cluster.meta.timestamp(meta_deadline())).await?;
         let view = cancellable(&self.cancel, cluster.catalog.wait_for(version, meta_deadline())).await?;
+        Ok(self.at(Moment { snapshot, version, view, command: self.command, unseen: self.command }))
+    }
+
+    fn at(&self, moment: Moment) -> Now {
+        let (cluster, snapshot, version) = (&self.gateway.cluster, moment.snapshot, moment.version);
         let own = Some((self.writes.id(), self.command));
         let stamp = ReadStamp { snapshot, version, own, query: self.gateway.next_query() };
         let source = Arc::new(ClusterSource { cluster: cluster.clone(), stamp });
-        let catalog = StatementCatalog { view: Arc::clone(&view), source, ..self.catalog.clone() };
-        Ok(Now { moment: Moment { snapshot, version, view, command: self.command }, catalog })
+        let catalog = StatementCatalog { view: Arc::clone(&moment.view), source, ..self.catalog.clone() };
+        Now { moment, catalog }
     }
 
     /// Rows of a table that may have these values in the columns at `positions`. Without positions, all rows.
     async fn rows_with(
         &self,
         now: &Now,
-        found: &Found,
+        table: &Arc<Table>,
         positions: &[usize],
         values: &[ArrayRef],
     ) -> Result<RecordBatch, SqlError> {
-        let table = now.catalog.table_of(found);
-        let schema = table.schema.arrow();
-        let mut batches = Vec::new();
-        match found {
-            Found::Pending(index) => batches.clone_from(&now.catalog.overlay.created[*index].rows),
-            Found::Stored(table) => {
-                if let Some(plan) = rows_like(&now.catalog.reader(), table, positions, values)? {
-                    let mut rows = start(plan, &self.gateway, &self.cancel)?;
-                    while let Some(batch) = rows.next().await {
-                        batches.push(batch?);
-                    }
-                }
-            }
-        }
-        Ok(concat_batches(&schema, &batches)?)
+        let batches: Vec<RecordBatch> = match rows_like(&now.catalog.reader(), table, positions, values)? {
+            Some(plan) => start(plan, &self.gateway, &self.cancel)?.try_collect().await?,
+            None => Vec::new(),
+        };
+        Ok(concat_batches(&table.schema.arrow(), &batches)?)
     }
 
     /// Locks the hashes that `hashes` returns for the rows of each chunk.
@@ -157,10 +138,21 @@ impl Keeper {
         // All transactions lock chunks in the same order, which avoids most deadlocks.
         parts.sort_by_key(|(chunk, _)| *chunk);
         for (chunk, part) in parts {
-            let mut exclusive = hashes(&part)?;
-            exclusive.sort_unstable();
-            exclusive.dedup();
+            let exclusive = hashes(&part)?;
             let lock = Lock { exclusive, ..Lock::default() };
+            cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await?;
+        }
+        Ok(())
+    }
+
+    /// Makes schema changes wait for this transaction, as if it had staged these rows already.
+    pub(super) async fn announce(&mut self, table: &Arc<Table>, rows: &RecordBatch) -> Result<(), SqlError> {
+        let first = rows.slice(0, 1);
+        for (chunk, _) in
+            cancellable(&self.cancel, self.writes.by_chunk(table, &first, self.catalog.view.version())).await?
+        {
+            // No key has this hash in practice, so only a lock on the whole chunk conflicts.
+            let lock = Lock { shared: vec![0], ..Lock::default() };
             cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await?;
         }
         Ok(())
@@ -189,15 +181,5 @@ impl Keeper {
             }
         }
         Ok(true)
-    }
-
-    /// Pauses before the next attempt, longer each time.
-    async fn pause(&self, tries: u32) -> Result<(), SqlError> {
-        let pause = PAUSE_MIN.saturating_mul(1 << tries.min(10)).min(PAUSE_MAX);
-        let wait = async {
-            tokio::time::sleep(pause).await;
-            Ok::<_, Refusal>(())
-        };
-        cancellable(&self.cancel, wait).await
     }
 }

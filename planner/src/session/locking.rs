@@ -3,23 +3,35 @@
 
 use std::sync::Arc;
 
-use arrow::array::RecordBatch;
+use arrow::array::{Array, AsArray, RecordBatch};
 use arrow::compute::concat_batches;
-use arrow::datatypes::Schema;
+use arrow::datatypes::Int64Type;
 use datafusion::scalar::ScalarValue;
-use futures::{StreamExt, stream};
 use meridian_client::cluster::LockWait;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::change::whole_rows;
+use super::keeper::Keeper;
 use super::query::PlannedQuery;
+use super::sink::commit_own;
+use super::transaction::Moment;
 use crate::error::SqlError;
-use crate::exec::catalog::Found;
-use crate::exec::stream::start;
+use crate::exec::catalog::{StatementCatalog, has_hidden};
+use crate::exec::stream::ready;
 use crate::outcome::Outcome;
 use crate::sql::locking::{LockingQuery, RowWait};
+
+/// The rows of a query, each followed by the rows of the tables to lock.
+struct Candidates {
+    rows: RecordBatch,
+    /// Number of the client's columns.
+    width: usize,
+    tables: Vec<Arc<Table>>,
+    moment: Moment,
+}
 
 impl Session {
     pub(super) async fn select_locked(
@@ -29,100 +41,110 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("SELECT FOR UPDATE")?;
-        let mut tries = 0;
-        loop {
-            match self.select_locked_once(query, parameters, cancel).await {
-                // The query has written nothing yet, so it can start again with a new snapshot.
-                Err(error) if error.sqlstate == "40001" && !self.keeps_snapshot() && tries < 50 => tries += 1,
-                result => return result,
-            }
-        }
-    }
-
-    async fn select_locked_once(
-        &mut self,
-        query: &LockingQuery,
-        parameters: &[ScalarValue],
-        cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
-        let (found, table) = catalog.target(&query.table)?;
-        catalog.check_table(&table, Privileges::UPDATE)?;
-        let PlannedQuery { columns, plan, .. } =
-            self.plan_by(&catalog, self.environment(), &query.rows, parameters, cancel).await?;
-        let schema = plan.schema();
-        let width = columns.len() - table.schema.columns.len();
-        let mut rows = start(plan, &self.gateway, cancel)?;
-        let mut batches = Vec::new();
-        while let Some(batch) = rows.next().await {
-            batches.push(batch?);
-        }
-        let all = concat_batches(&schema, &batches)?;
-        // Outside of a transaction the locks would end with the statement, so none are taken.
-        let kept = match (&found, self.transaction.is_some()) {
-            (Found::Stored(_), true) => {
-                let mut keeper = self.keeper(None, &catalog, moment.command, cancel);
-                keeper.is_shared = query.is_shared;
-                let locked = keep_locked(&mut keeper, query, &table, &all, width, &moment).await;
-                self.give_back(keeper)?;
-                locked?
+        let mut locked = Vec::new();
+        for target in &query.targets {
+            let table = catalog.target(&target.name)?;
+            catalog.check_table(&table, Privileges::UPDATE)?;
+            // The transaction has locked such a table as a whole.
+            if !has_hidden(&table) {
+                locked.push((target, table));
             }
-            _ => match query.wait {
-                RowWait::Skip { limit: Some(limit) } => vec![all.slice(0, all.num_rows().min(limit as usize))],
-                _ => vec![all],
-            },
+        }
+        let PlannedQuery { mut columns, plan, .. } =
+            self.plan_by(&catalog, self.environment(), &query.rows(&locked), parameters, cancel).await?;
+        let tables: Vec<Arc<Table>> = locked.into_iter().map(|(_, table)| table).collect();
+        let width = columns.len() - tables.iter().map(|table| table.schema.columns.len()).sum::<usize>();
+        let (offset, limit) = self.window(query, &catalog, parameters, cancel).await?;
+        let candidates = Candidates { rows: self.all_rows(plan, cancel).await?, width, tables, moment };
+        let skips_changed = !self.keeps_snapshot();
+        let mut keeper = self.keeper(None, &catalog, candidates.moment.command, cancel);
+        keeper.is_shared = query.is_shared;
+        if query.wait != RowWait::Wait {
+            keeper.wait = LockWait::No;
+        }
+        let kept = match query.wait {
+            RowWait::Skip => candidates.lock_free(&mut keeper, offset, limit, skips_changed).await,
+            RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut keeper).await,
         };
-        let shown: Vec<usize> = (0..width).collect();
-        let schema = Arc::new(Schema::new(schema.fields()[..width].to_vec()));
-        let rows = kept.into_iter().map(|batch| Ok(batch.project(&shown)?)).collect::<Result<Vec<_>, SqlError>>()?;
-        let rows = stream::iter(rows.into_iter().map(Ok)).boxed();
-        Ok(Outcome::Rows { columns: columns[..width].to_vec(), schema, rows, tag: "SELECT" })
+        commit_own(self.give_back(keeper)).await?;
+        let rows = kept?.project(&(0..width).collect::<Vec<_>>())?;
+        columns.truncate(width);
+        Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag: "SELECT" })
+    }
+
+    /// OFFSET and LIMIT of SKIP LOCKED.
+    async fn window(
+        &self,
+        query: &LockingQuery,
+        catalog: &StatementCatalog,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<(usize, usize), SqlError> {
+        let Some(window) = &query.window else { return Ok((0, usize::MAX)) };
+        let PlannedQuery { plan, .. } = self.plan_by(catalog, self.environment(), window, parameters, cancel).await?;
+        let row = self.all_rows(plan, cancel).await?;
+        let number = |index: usize, default: usize, sqlstate: &str, what: &str| {
+            let value = row.column(index).as_primitive::<Int64Type>().iter().flatten().next();
+            value
+                .map_or(Ok(default), usize::try_from)
+                .map_err(|_| SqlError::new(sqlstate, format!("{what} must not be negative")))
+        };
+        Ok((number(0, 0, "2201X", "OFFSET")?, number(1, usize::MAX, "2201W", "LIMIT")?))
     }
 }
 
-/// Locks the rows, and returns those that could be locked.
-async fn keep_locked(
-    keeper: &mut super::keeper::Keeper,
-    query: &LockingQuery,
-    table: &Arc<Table>,
-    all: &RecordBatch,
-    width: usize,
-    moment: &super::transaction::Moment,
-) -> Result<Vec<RecordBatch>, SqlError> {
-    let own: Vec<usize> = (width..all.num_columns()).collect();
-    let of_table = |rows: &RecordBatch| -> Result<RecordBatch, SqlError> {
-        let options = arrow::array::RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
-        let columns = rows.project(&own)?.columns().to_vec();
-        Ok(RecordBatch::try_new_with_options(table.schema.arrow(), columns, &options)?)
-    };
-    let limit = match query.wait {
-        RowWait::Skip { limit } => limit.unwrap_or(u64::MAX),
-        RowWait::Wait | RowWait::Fail => {
-            if query.wait == RowWait::Fail {
-                keeper.wait = LockWait::No;
+impl Candidates {
+    async fn lock_all(&self, keeper: &mut Keeper) -> Result<RecordBatch, SqlError> {
+        match self.lock(keeper, &self.rows).await? {
+            None => Ok(self.rows.clone()),
+            Some(table) => {
+                Err(SqlError::new("55P03", format!("could not obtain lock on row in relation \"{}\"", table.name)))
             }
-            if !keeper.lock_rows(table, &of_table(all)?, moment).await? {
-                let message = format!("could not obtain lock on row in relation \"{}\"", table.name);
-                return Err(SqlError::new("55P03", message));
-            }
-            return Ok(vec![all.clone()]);
-        }
-    };
-    keeper.wait = LockWait::No;
-    let mut kept = Vec::new();
-    for row in 0..all.num_rows() {
-        if kept.len() as u64 >= limit {
-            break;
-        }
-        let one = all.slice(row, 1);
-        match keeper.lock_rows(table, &of_table(&one)?, moment).await {
-            Ok(true) => kept.push(one),
-            Ok(false) => {}
-            // Another transaction has changed the row.
-            Err(error) if error.sqlstate == "40001" => {}
-            Err(error) => return Err(error),
         }
     }
-    Ok(kept)
+
+    /// Locks the first rows that no other transaction has locked.
+    async fn lock_free(
+        &self,
+        keeper: &mut Keeper,
+        offset: usize,
+        limit: usize,
+        skips_changed: bool,
+    ) -> Result<RecordBatch, SqlError> {
+        let mut kept = Vec::new();
+        for row in 0..self.rows.num_rows() {
+            if kept.len() >= offset.saturating_add(limit) {
+                break;
+            }
+            let one = self.rows.slice(row, 1);
+            match self.lock(keeper, &one).await {
+                Ok(None) => kept.push(one),
+                Ok(Some(_)) => {}
+                Err(error) if error.sqlstate == "40001" && skips_changed => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(concat_batches(self.rows.schema_ref(), kept.iter().skip(offset))?)
+    }
+
+    /// Locks rows in all tables. Returns the table in which another transaction's lock is in the way.
+    async fn lock(&self, keeper: &mut Keeper, rows: &RecordBatch) -> Result<Option<&Table>, SqlError> {
+        let mut rest = &rows.columns()[self.width..];
+        for table in &self.tables {
+            let (own, behind) = rest.split_at(table.schema.columns.len());
+            rest = behind;
+            if own.iter().zip(&table.schema.columns).any(|(values, column)| column.not_null && values.null_count() > 0)
+            {
+                return Err(SqlError::unsupported(
+                    "FOR UPDATE cannot be applied to the nullable side of an outer join",
+                ));
+            }
+            if !keeper.lock_rows(table, &whole_rows(table, own.to_vec(), rows.num_rows())?, &self.moment).await? {
+                return Ok(Some(table));
+            }
+        }
+        Ok(None)
+    }
 }

@@ -1,20 +1,28 @@
-//! CREATE and DROP of views, sequences and schemas, and DROP INDEX.
+//! CREATE of views, sequences, types and schemas, and DROP of all objects.
 
 use std::sync::Arc;
 
+use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
+use meridian_proto::constraint::Constraint;
 use meridian_proto::object::{Object, ObjectKind, Sequence, View};
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::ddl::done;
+use super::constraints::find_index;
+use super::create_table::relation_name;
+use super::ddl::{done, named_column};
+use super::dependents::check_no_cycle;
 use crate::error::SqlError;
-use crate::exec::catalog::{Found, StatementCatalog};
+use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::outcome::Outcome;
 use crate::sql::parse::parse_query_text;
-use crate::sql::statement::{CreateObject, DropObjects, Dropped, Name, NewObject};
+use crate::sql::statement::{CreateObject, DropObjects, Dropped, Name, NewObject, TEMPORARY};
+use crate::sql::views::map_relations;
 
 impl Session {
     pub(super) async fn create_object(
@@ -26,66 +34,77 @@ impl Session {
             NewObject::View { .. } => "CREATE VIEW",
             NewObject::Sequence { .. } => "CREATE SEQUENCE",
             NewObject::Schema => "CREATE SCHEMA",
+            NewObject::Enum(_) => "CREATE TYPE",
         };
         self.check_may_write(tag)?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
-        let (namespace, kind) = match &create.kind {
-            NewObject::Schema => (create.name.name.clone(), ObjectKind::Schema),
-            NewObject::View { query, columns } => {
-                let view = self.view(query, columns).await?;
-                (catalog.namespace_for_new(&create.name)?, ObjectKind::View(view))
-            }
-            NewObject::Sequence { sequence, owner } => {
-                let owner = owner.as_ref().map(|(table, column)| {
-                    let (_, table) = catalog.target(table)?;
-                    let missing = || SqlError::new("42703", format!("column \"{column}\" does not exist"));
-                    let position = table.schema.position(column).ok_or_else(missing)?;
-                    Ok::<_, SqlError>((table.id, table.schema.columns[position].id))
-                });
-                let sequence = Sequence { owner: owner.transpose()?, ..sequence.clone() };
-                (catalog.namespace_for_new(&create.name)?, ObjectKind::Sequence(sequence))
-            }
-        };
-        let class = match &kind {
-            ObjectKind::Schema => {
-                catalog.check_database(Privileges::CREATE)?;
-                ObjectClass::Schema
-            }
-            ObjectKind::View(_) | ObjectKind::Sequence(_) => {
-                catalog.check_schema(&namespace, Privileges::CREATE)?;
-                if matches!(kind, ObjectKind::View(_)) { ObjectClass::Relation } else { ObjectClass::Sequence }
-            }
-        };
-        let object = Object { oid: 0, namespace, name: create.name.name.clone(), kind };
-        let holder = catalog.object(&create.name);
-        if let Some(replaced) = holder.filter(|_| create.replaces) {
+        let catalog = self.catalog_for_new(&create.name, cancel).await?;
+        let object = self.new_object(create, &catalog).await?;
+        let holder = catalog.object(&Name { schema: Some(object.namespace.clone()), name: object.name.clone() });
+        if let Some(replaced) = holder.filter(|holder| create.replaces && matches!(holder.kind, ObjectKind::View(_))) {
             catalog.check_owner(replaced.oid, "view", &replaced.name)?;
-        }
-        let name = match class {
-            ObjectClass::Schema => ObjectName::Schema(object.name.clone()),
-            _ => ObjectName::Relation { namespace: object.namespace.clone(), name: object.name.clone() },
-        };
-        let mut access = Self::ownership(&catalog, &name, class);
-        if self.transaction.is_none() {
-            let (replaces, if_not_exists) = (create.replaces, create.if_not_exists);
-            let mut commands = vec![Command::CreateObject { object, replaces, if_not_exists }];
-            commands.append(&mut access);
-            self.propose(Command::Batch(commands), cancel).await?;
-            return Ok(done(tag));
-        }
-        if let Some(message) = self.is_taken(&object, &catalog, create.replaces) {
-            if !create.if_not_exists {
-                return Err(SqlError::new(if tag == "CREATE SCHEMA" { "42P06" } else { "42P07" }, message));
-            }
-            self.notice("NOTICE", "42P07", format!("{message}, skipping"));
-            return Ok(done(tag));
-        }
-        self.keep_object(object, create.replaces);
-        if let Some(open) = &mut self.transaction {
-            open.ddl.append(&mut access);
+            check_no_cycle(&object, &catalog)?;
+            self.keep(Command::AlterObject(Object { oid: replaced.oid, ..object }))?;
+        } else if let Err(taken) = check_name(&object, &catalog) {
+            self.skip_if(create.if_not_exists, taken)?;
+        } else {
+            self.keep_new_object(object, &catalog).await?;
         }
         Ok(done(tag))
+    }
+
+    async fn new_object(&mut self, create: &CreateObject, catalog: &StatementCatalog) -> Result<Object, SqlError> {
+        let mut name = create.name.clone();
+        let kind = match &create.kind {
+            NewObject::Schema if name.name.starts_with("pg_") => {
+                return Err(SqlError::new("42939", format!("unacceptable schema name \"{}\"", name.name))
+                    .with_detail("The prefix \"pg_\" is reserved for system schemas."));
+            }
+            NewObject::Schema => {
+                catalog.check_database(Privileges::CREATE)?;
+                return Ok(Object { oid: 0, namespace: name.name.clone(), name: name.name, kind: ObjectKind::Schema });
+            }
+            NewObject::View { query, columns } => {
+                let query = map_relations(query, &mut |read| {
+                    let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
+                    // A view of a temporary table ends with it.
+                    if workspace_of(namespace).is_some() {
+                        name.schema = Some(TEMPORARY.to_owned());
+                    }
+                    (read.schema.as_deref() != Some(namespace))
+                        .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
+                })?;
+                ObjectKind::View(self.view(&query, columns).await?)
+            }
+            NewObject::Sequence { sequence, owner } => {
+                ObjectKind::Sequence(Sequence { owner: owning_column(owner.as_ref(), catalog)?, ..sequence.clone() })
+            }
+            NewObject::Enum(labels) => ObjectKind::Enum(labels.clone()),
+        };
+        Ok(Object { oid: 0, namespace: catalog.namespace_for_new(&name)?, name: name.name, kind })
+    }
+
+    /// Adds an object of the statement's role to the transaction. Returns its OID.
+    pub(super) async fn keep_new_object(
+        &mut self,
+        mut object: Object,
+        catalog: &StatementCatalog,
+    ) -> Result<u32, SqlError> {
+        let oid = self.allocate_oids(1).await?;
+        object.oid = oid;
+        let relation = relation_name(&object.namespace, &object.name);
+        let access = match &object.kind {
+            ObjectKind::Schema => {
+                Self::ownership(catalog, &ObjectName::Schema(object.name.clone()), ObjectClass::Schema)
+            }
+            ObjectKind::View(_) | ObjectKind::Enum(_) => Self::ownership(catalog, &relation, ObjectClass::Relation),
+            ObjectKind::Sequence(sequence) => {
+                self.gateway.sequences.begin_pending(oid, sequence.clone());
+                Self::ownership(catalog, &relation, ObjectClass::Sequence)
+            }
+        };
+        self.keep(Command::CreateObject { object, replaces: false, if_not_exists: false })?;
+        access.into_iter().try_for_each(|command| self.keep(command))?;
+        Ok(oid)
     }
 
     /// The definition of a view. Its query is planned once to find errors, and again whenever the view is read.
@@ -109,17 +128,28 @@ impl Session {
         Ok(View { query: query.to_owned(), columns, types })
     }
 
-    fn is_taken(&self, object: &Object, catalog: &StatementCatalog, replaces: bool) -> Option<String> {
-        if matches!(object.kind, ObjectKind::Schema) {
-            let is_it = |other: &Arc<Object>| matches!(other.kind, ObjectKind::Schema) && other.name == object.name;
-            let is_there = object.name == "public" || catalog.objects().iter().any(is_it);
-            return is_there.then(|| format!("schema \"{}\" already exists", object.name));
+    pub(super) async fn drop_tables(
+        &mut self,
+        names: &[Name],
+        if_exists: bool,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write("DROP TABLE")?;
+        let catalog = self.catalog_now(cancel).await?;
+        let mut tables = Vec::new();
+        for name in names {
+            match catalog.target(name) {
+                Err(error) if error.sqlstate == "42P01" => {
+                    self.skip_if(if_exists, SqlError::new("42P01", format!("table \"{}\" does not exist", name.name)))?
+                }
+                table => tables.push(table?),
+            }
         }
-        let name = Name { schema: Some(object.namespace.clone()), name: object.name.clone() };
-        let holder = catalog.object(&name);
-        let is_replaced = replaces && holder.as_ref().is_some_and(|of| matches!(of.kind, ObjectKind::View(_)));
-        let is_there = (holder.is_some() && !is_replaced) || catalog.resolve(&name).is_some();
-        is_there.then(|| format!("relation \"{}\" already exists", object.name))
+        tables.iter().try_for_each(|table| catalog.check_table_owner(table))?;
+        self.check_unclaimed(&catalog.view)?;
+        self.remove_tables(&tables, cascade, cancel).await?;
+        Ok(done("DROP TABLE"))
     }
 
     pub(super) async fn drop_objects(
@@ -127,148 +157,93 @@ impl Session {
         drop: &DropObjects,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let tag = match drop.kind {
-            Dropped::View => "DROP VIEW",
-            Dropped::Sequence => "DROP SEQUENCE",
-            Dropped::Schema => "DROP SCHEMA",
-            Dropped::Index => "DROP INDEX",
-        };
-        self.check_may_write(tag)?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
-        let mut commands = Vec::new();
+        let tag = format!("DROP {}", drop.kind.word().to_uppercase());
+        self.check_may_write(&tag)?;
+        let mut objects = Vec::new();
         for name in &drop.names {
-            let found = match drop.kind {
-                Dropped::Index => self.without_index(name, &catalog)?,
-                Dropped::Schema => self.without_schema(name, drop.cascade, &catalog)?,
-                Dropped::View | Dropped::Sequence => self.without_object(name, drop, &catalog)?,
-            };
-            match found {
-                Some(found) => commands.extend(found),
-                None => {
-                    let message = format!("{} \"{}\" does not exist", drop.kind.word(), name.name);
-                    if !drop.if_exists {
-                        let sqlstate = match drop.kind {
-                            Dropped::Schema => "3F000",
-                            Dropped::Index => "42704",
-                            Dropped::View | Dropped::Sequence => "42P01",
-                        };
-                        return Err(SqlError::new(sqlstate, message));
-                    }
-                    self.notice("NOTICE", "00000", format!("{message}, skipping"));
-                }
+            let catalog = self.catalog_now(cancel).await?;
+            if let Some((table, place)) = find_index(&catalog, name).filter(|_| drop.kind == Dropped::Index) {
+                catalog.check_table_owner(&table)?;
+                check_plain_index(&table, &table.constraints[place])?;
+                self.lock_table(table.id, None, cancel).await?;
+                self.remove_constraint(table.id, &name.name, drop.cascade).await?;
+            } else if let Some(object) = owned_object(&catalog, drop.kind, name)? {
+                objects.push(object);
+            } else {
+                self.skip_if(drop.if_exists, no_object(drop.kind, name))?;
             }
         }
-        if commands.is_empty() {
-            return Ok(done(tag));
-        }
-        let Some(open) = &mut self.transaction else {
-            self.propose(Command::Batch(commands), cancel).await?;
-            return Ok(done(tag));
-        };
-        for command in commands {
-            match &command {
-                Command::DropObject { oid } => {
-                    let is_own = |object: &Arc<Object>| object.oid == *oid;
-                    if open.overlay.objects.iter().any(is_own) {
-                        // Created by this transaction, so the catalog does not know it yet.
-                        open.overlay.objects.retain(|object| object.oid != *oid);
-                        open.ddl.retain(|of| !matches!(of, Command::CreateObject { object, .. } if object.oid == *oid));
-                        continue;
-                    }
-                    open.overlay.dropped_objects.push(*oid);
-                }
-                Command::AlterTable { table, .. } => {
-                    open.overlay.altered.insert(table.id, Arc::new(Table::clone(table)));
-                }
-                _ => {}
-            }
-            open.push(&catalog.view, command);
-        }
-        Ok(done(tag))
+        self.remove_objects(&objects, drop.cascade, cancel).await?;
+        Ok(done(&tag))
     }
+}
 
-    fn without_object(
-        &self,
-        name: &Name,
-        drop: &DropObjects,
-        catalog: &StatementCatalog,
-    ) -> Result<Option<Vec<Command>>, SqlError> {
-        let Some(object) = catalog.object(name) else {
-            return match catalog.resolve(name) {
-                Some(_) => Err(SqlError::new("42809", format!("\"{}\" is not a {}", name.name, drop.kind.word()))),
-                None => Ok(None),
-            };
-        };
-        catalog.check_owner(object.oid, drop.kind.word(), &object.name)?;
-        match (&object.kind, drop.kind) {
-            (ObjectKind::View(_), Dropped::View) => {}
-            (ObjectKind::Sequence(sequence), Dropped::Sequence) => {
-                if let Some((table, _)) = sequence.owner.filter(|_| !drop.cascade) {
-                    let table = catalog.view.table(table).map(|table| table.name.clone()).unwrap_or_default();
-                    let message = format!("cannot drop sequence {} because other objects depend on it", name.name);
-                    let detail = format!("A column's default value of table {table} depends on it.");
-                    return Err(SqlError::new("2BP01", message).with_detail(detail));
-                }
-            }
-            _ => return Err(SqlError::new("42809", format!("\"{}\" is not a {}", name.name, drop.kind.word()))),
+/// Finds an object that the statement's role must own.
+pub(super) fn owned_object(
+    catalog: &StatementCatalog,
+    kind: Dropped,
+    name: &Name,
+) -> Result<Option<Arc<Object>>, SqlError> {
+    let found = if kind == Dropped::Schema { catalog.schema(&name.name) } else { catalog.object(name) };
+    match found {
+        Some(object) if kind_of(&object) == kind => {
+            catalog.check_owner(object.oid, kind.word(), &object.name).map(|()| Some(object))
         }
-        Ok(Some(vec![Command::DropObject { oid: object.oid }]))
+        None if kind == Dropped::Schema || catalog.resolve(name).is_none() => Ok(None),
+        _ => Err(SqlError::new("42809", format!("\"{}\" is not a {}", name.name, kind.word()))),
     }
+}
 
-    fn without_schema(
-        &self,
-        name: &Name,
-        cascade: bool,
-        catalog: &StatementCatalog,
-    ) -> Result<Option<Vec<Command>>, SqlError> {
-        let schema = &name.name;
-        let is_it = |object: &&Arc<Object>| matches!(object.kind, ObjectKind::Schema) && object.name == *schema;
-        let objects = catalog.objects();
-        let Some(object) = objects.iter().find(is_it) else { return Ok(None) };
-        catalog.check_owner(object.oid, "schema", schema)?;
-        let mut commands = Vec::new();
-        if cascade {
-            let tables = catalog.tables().into_iter().filter(|table| table.namespace == *schema);
-            commands.extend(tables.map(|table| Command::DropTable {
-                namespace: table.namespace.clone(),
-                name: table.name.clone(),
-                if_exists: false,
-            }));
-            let owned = |of: &Object| matches!(&of.kind, ObjectKind::Sequence(sequence) if sequence.owner.is_some());
-            let others = objects.iter().filter(|of| of.namespace == *schema && of.oid != object.oid && !owned(of));
-            commands.extend(others.map(|of| Command::DropObject { oid: of.oid }));
-        }
-        commands.push(Command::DropObject { oid: object.oid });
-        Ok(Some(commands))
+pub(super) fn kind_of(object: &Object) -> Dropped {
+    match object.kind {
+        ObjectKind::View(_) => Dropped::View,
+        ObjectKind::Sequence(_) => Dropped::Sequence,
+        ObjectKind::Schema => Dropped::Schema,
+        ObjectKind::Enum(_) => Dropped::Type,
     }
+}
 
-    fn without_index(&self, name: &Name, catalog: &StatementCatalog) -> Result<Option<Vec<Command>>, SqlError> {
-        let holder = catalog.tables().into_iter().find(|table| {
-            let is_in = name.schema.as_ref().is_none_or(|schema| *schema == table.namespace);
-            is_in && table.constraints.iter().any(|constraint| constraint.name == name.name)
-        });
-        let Some(table) = holder else { return Ok(None) };
-        catalog.check_table_owner(&table)?;
-        let mut altered = Table::clone(&table);
-        let place = altered.constraints.iter().position(|constraint| constraint.name == name.name);
-        let dropped = place.map(|place| altered.constraints.remove(place));
-        if dropped.is_some_and(|of| of.key().is_some_and(|key| !key.is_index)) {
-            let message = format!(
-                "cannot drop index {} because constraint {} on table {} requires it",
-                name.name, name.name, table.name
-            );
-            return Err(SqlError::new("2BP01", message)
-                .with_hint(format!("You can drop constraint {} on table {} instead.", name.name, table.name)));
+pub(super) fn no_object(kind: Dropped, name: &Name) -> SqlError {
+    let sqlstate = match kind {
+        Dropped::Schema => "3F000",
+        Dropped::Index | Dropped::Type => "42704",
+        Dropped::View | Dropped::Sequence => "42P01",
+    };
+    SqlError::new(sqlstate, format!("{} \"{}\" does not exist", kind.word(), name.name))
+}
+
+/// Resolves OWNED BY of a sequence.
+pub(super) fn owning_column(
+    owner: Option<&(Name, String)>,
+    catalog: &StatementCatalog,
+) -> Result<Option<(TableId, ColumnId)>, SqlError> {
+    let Some((table, column)) = owner else { return Ok(None) };
+    let table = catalog.target(table)?;
+    Ok(Some((table.id, named_column(&table, column)?.id)))
+}
+
+fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let Object { namespace, name, kind, .. } = object;
+    match kind {
+        ObjectKind::Schema if name == PUBLIC || catalog.schema(name).is_some() => {
+            Err(SqlError::new("42P06", format!("schema \"{name}\" already exists")))
         }
-        if matches!(
-            catalog.resolve(&Name { schema: Some(table.namespace.clone()), name: table.name.clone() }),
-            Some(Found::Pending(_))
-        ) {
-            return Err(SqlError::unsupported(
-                "DROP INDEX of a table that the same transaction created is not supported",
-            ));
-        }
-        Ok(Some(vec![Command::AlterTable { table: Box::new(altered), from: table.schema.version }]))
+        ObjectKind::Schema => Ok(()),
+        ObjectKind::Enum(_) => catalog
+            .check_free(namespace, name)
+            .map_err(|_| SqlError::new("42710", format!("type \"{name}\" already exists"))),
+        ObjectKind::View(_) | ObjectKind::Sequence(_) => catalog.check_free(namespace, name),
     }
+}
+
+fn check_plain_index(table: &Table, index: &Constraint) -> Result<(), SqlError> {
+    if index.key().is_none_or(|key| key.is_index) {
+        return Ok(());
+    }
+    let (name, table) = (&index.name, &table.name);
+    Err(SqlError::new(
+        "2BP01",
+        format!("cannot drop index {name} because constraint {name} on table {table} requires it"),
+    )
+    .with_hint(format!("You can drop constraint {name} on table {table} instead.")))
 }

@@ -2,11 +2,13 @@
 
 use std::sync::Arc;
 
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
-use futures::{StreamExt, stream};
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::CatalogView;
 use meridian_proto::SqlType;
 use tokio::time::Instant;
@@ -16,9 +18,10 @@ use tracing::debug;
 use super::Session;
 use super::parameter::texts;
 use super::statement::text_column;
+use super::temporary::Temporary;
 use super::transaction::{Moment, meta_deadline};
 use crate::error::SqlError;
-use crate::exec::catalog::{NamedTables, Overlay, PUBLIC, StatementCatalog};
+use crate::exec::catalog::{Overlay, StatementCatalog};
 use crate::exec::explain::{Measured, explain_json, explain_text};
 use crate::exec::heavy::stoppable;
 use crate::exec::open_scan::OpenCatalog;
@@ -33,9 +36,6 @@ use crate::sql::functions::session::clock_us;
 use crate::sql::parameters::with_places;
 use crate::sql::plan::{Planning, bind};
 use crate::sql::statement::{ExplainOptions, Query, Statement};
-
-/// Number of times that a query runs at most, if tables change under it.
-const RUNS_MAX: u32 = 10;
 
 /// A query that is ready to be executed.
 pub(super) struct PlannedQuery {
@@ -73,9 +73,13 @@ impl Session {
 
     fn catalog_of(&self, view: Arc<CatalogView>, stamp: ReadStamp) -> StatementCatalog {
         let source = Arc::new(ClusterSource { cluster: self.gateway.cluster.clone(), stamp });
-        let overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay.clone());
+        let mut overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay.clone());
+        overlay.temporary = self.temporary.as_ref().map(Temporary::namespace);
+        overlay.results.clone_from(&self.results);
         let path = self.settings().text("search_path").to_owned();
-        let searches_public = path.split(',').any(|schema| schema.trim().trim_matches('"') == PUBLIC);
+        let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
+        let search_path =
+            schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
         StatementCatalog {
             actor: self.actor(&view),
             view,
@@ -83,11 +87,12 @@ impl Session {
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             upkeep: source,
             database: self.database.clone(),
-            searches_public,
+            search_path,
+            is_in_view: false,
             leaves: self.settings().is_on("meridian.enable_leaves"),
             settings: Arc::clone(&self.settings),
             activity: Arc::clone(&self.gateway.activity),
-            named: self.transaction.as_ref().map_or_else(NamedTables::default, |open| open.named.clone()),
+            named: self.named.clone(),
             deferred: self.transaction.as_ref().map(|open| open.deferred.clone()),
         }
     }
@@ -138,16 +143,31 @@ impl Session {
         query: &ast::Query,
         known: &[Option<SqlType>],
     ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
-        let mut confirmed = false;
-        loop {
-            let catalog = self.describing_catalog(confirmed).await?;
-            let planning = Planning::new(&self.gateway.base, self.environment(), &catalog);
-            match analyse(&planning, query, known) {
-                // This node's catalog may lag behind an object that another gateway just created.
-                Err(error) if !confirmed && error.sqlstate.starts_with("42") => confirmed = true,
-                result => return result,
-            }
+        self.describing(|session, catalog| analyse(&session.planning(catalog), query, known)).await
+    }
+
+    /// Analyses a statement. This node's catalog may lag behind another gateway's DDL, so errors are confirmed.
+    pub(super) async fn describing<T>(
+        &mut self,
+        analysis: impl Fn(&Self, &StatementCatalog) -> Result<T, SqlError>,
+    ) -> Result<T, SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        match analysis(self, &catalog) {
+            Err(error) if error.sqlstate.starts_with("42") || error.sqlstate == "22P02" => {}
+            result => return result,
         }
+        let catalog = self.describing_catalog(true).await?;
+        analysis(self, &catalog)
+    }
+
+    pub(super) fn planning<'a>(&'a self, catalog: &'a StatementCatalog) -> Planning<'a> {
+        Planning::new(&self.gateway.base, self.environment(), catalog)
+    }
+
+    /// The catalog at a new moment.
+    pub(super) async fn catalog_now(&mut self, cancel: &CancellationToken) -> Result<StatementCatalog, SqlError> {
+        let moment = self.moment(cancel).await?;
+        Ok(self.statement_catalog(&moment))
     }
 
     pub(super) async fn select(
@@ -156,18 +176,14 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let mut runs = 1;
-        loop {
-            let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
-            let schema = plan.schema();
-            let mut rows = start(plan, &self.gateway, cancel)?.fuse();
-            match rows.next().await {
-                // A chunk was dropped or a table altered under the query. It can run again until it has returned rows.
-                Some(Err(error)) if error.sqlstate == "40001" && !self.keeps_snapshot() && runs < RUNS_MAX => runs += 1,
-                first => {
-                    let rows = stream::iter(first).chain(rows).boxed();
-                    return Ok(Outcome::Rows { columns, schema, rows, tag: "SELECT" });
-                }
+        let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
+        let schema = plan.schema();
+        let mut rows = start(plan, &self.gateway, cancel)?.fuse();
+        match rows.next().await {
+            // A chunk was dropped or a table altered under the query. It can run again until it has returned rows.
+            Some(Err(error)) if error.sqlstate == "40001" => Err(error),
+            first => {
+                Ok(Outcome::Rows { columns, schema, rows: stream::iter(first).chain(rows).boxed(), tag: "SELECT" })
             }
         }
     }
@@ -195,7 +211,20 @@ impl Session {
     ) -> Result<PlannedQuery, SqlError> {
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
-        self.plan_by(&catalog, self.environment(), query, parameters, cancel).await
+        let planned = self.plan_by(&catalog, self.environment(), query, parameters, cancel).await?;
+        self.check_unclaimed(&moment.view)?;
+        Ok(planned)
+    }
+
+    /// Runs a plan to its end.
+    pub(super) async fn all_rows(
+        &self,
+        plan: Arc<dyn ExecutionPlan>,
+        cancel: &CancellationToken,
+    ) -> Result<RecordBatch, SqlError> {
+        let schema = plan.schema();
+        let batches: Vec<RecordBatch> = start(plan, &self.gateway, cancel)?.try_collect().await?;
+        Ok(concat_batches(&schema, &batches)?)
     }
 
     /// Plans a query, with a cached plan if there is one.
@@ -349,7 +378,7 @@ impl Session {
     }
 }
 
-fn analyse(
+pub(super) fn analyse(
     planning: &Planning,
     query: &ast::Query,
     known: &[Option<SqlType>],

@@ -612,16 +612,15 @@ fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, Sq
                 oid,
                 shown: name.clone(),
             };
-            if let Some(found) = catalog.resolve(name) {
-                let table = catalog.table_of(&found);
-                let is_new = catalog.view.table(table.id).is_none();
+            if let Some(table) = catalog.resolve(name) {
+                let is_new = catalog.overlay.created.contains(&table.id);
                 let oid = if is_new { 0 } else { table.id.0 };
                 return Ok(relation(&table.namespace, &table.name, ObjectClass::Relation, oid));
             }
             let object = catalog.object(name).ok_or_else(|| name.not_found())?;
             let is_sequence = matches!(object.kind, ObjectKind::Sequence(_));
             let class = if is_sequence { ObjectClass::Sequence } else { ObjectClass::Relation };
-            let is_new = catalog.overlay.objects.iter().any(|own| own.oid == object.oid);
+            let is_new = catalog.is_new_object(object.oid);
             Ok(relation(&object.namespace, &object.name, class, if is_new { 0 } else { object.oid }))
         }
     }
@@ -643,16 +642,18 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
     };
     let mut all = vec![public];
     for table in catalog.tables() {
-        let is_new = catalog.view.table(table.id).is_none();
+        let is_new = catalog.overlay.created.contains(&table.id);
         let oid = if is_new { 0 } else { table.id.0 };
         all.push(relation(&table.namespace, &table.name, ObjectClass::Relation, oid));
     }
     for object in catalog.objects() {
-        let is_new = catalog.overlay.objects.iter().any(|own| own.oid == object.oid);
+        let is_new = catalog.is_new_object(object.oid);
         let oid = if is_new { 0 } else { object.oid };
         all.push(match object.kind {
             ObjectKind::Sequence(_) => relation(&object.namespace, &object.name, ObjectClass::Sequence, oid),
-            ObjectKind::View(_) => relation(&object.namespace, &object.name, ObjectClass::Relation, oid),
+            ObjectKind::View(_) | ObjectKind::Enum(_) => {
+                relation(&object.namespace, &object.name, ObjectClass::Relation, oid)
+            }
             ObjectKind::Schema => Object {
                 name: ObjectName::Schema(object.name.clone()),
                 class: ObjectClass::Schema,

@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, new_null_array};
-use arrow::datatypes::Schema;
+use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::DFSchema;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr::Cast;
@@ -18,13 +18,16 @@ use meridian_pgtypes::{Format, fit_length, to_text};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::modifier::Modifier;
 use meridian_proto::schema::Column;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
 use super::checks::Check;
 use super::copy_condition::{CopyCondition, loose_columns};
 use crate::error::SqlError;
+use crate::sql::change::is_default;
 use crate::sql::constraints::columns_in;
+use crate::sql::enums::EnumType;
 use crate::sql::functions::convert::{constant, from_text, to_text as text_of};
 use crate::sql::parse::parse_expression;
 use crate::sql::plan::Planning;
@@ -37,6 +40,9 @@ pub(super) struct RowMaker {
     sources: Vec<Source>,
     condition: Option<CopyCondition>,
     checks: Vec<Check>,
+    /// Positions of the columns with enum types.
+    enums: Vec<(usize, Arc<EnumType>)>,
+    schema: SchemaRef,
     format: Arc<Format>,
 }
 
@@ -51,7 +57,7 @@ enum Source {
 /// Positions of the named columns. Without names, all positions in table order.
 pub(super) fn positions(table: &Table, columns: &[String]) -> Result<Vec<usize>, SqlError> {
     if columns.is_empty() {
-        return Ok((0..table.schema.columns.len()).collect());
+        return Ok((0..table.schema.columns.iter().filter(|column| !column.is_hidden()).count()).collect());
     }
     let mut positions = Vec::with_capacity(columns.len());
     for name in columns {
@@ -65,6 +71,29 @@ pub(super) fn positions(table: &Table, columns: &[String]) -> Result<Vec<usize>,
         positions.push(position);
     }
     Ok(positions)
+}
+
+/// Refuses assignments to generated columns, other than DEFAULT.
+pub(super) fn check_updatable(table: &Table, values: &[(String, ast::Expr)]) -> Result<(), SqlError> {
+    for (name, value) in values {
+        let column = &table.schema.columns[positions(table, std::slice::from_ref(name))?[0]];
+        if let Some(detail) = why_generated(table, column, false).filter(|_| !is_default(value)) {
+            return Err(
+                SqlError::new("428C9", format!("column \"{name}\" can only be updated to DEFAULT")).with_detail(detail)
+            );
+        }
+    }
+    Ok(())
+}
+
+/// The reason for which a column takes no values. `overrides`: identity columns do.
+pub(super) fn why_generated(table: &Table, column: &Column, overrides: bool) -> Option<String> {
+    let what = match table.generated(column.id)? {
+        GeneratedKind::Stored(_) => "a generated column",
+        GeneratedKind::Identity { is_always: true } if !overrides => "an identity column defined as GENERATED ALWAYS",
+        GeneratedKind::Identity { .. } => return None,
+    };
+    Some(format!("Column \"{}\" is {what}.", column.name))
 }
 
 impl RowMaker {
@@ -88,7 +117,24 @@ impl RowMaker {
         }
         let format = Arc::clone(&planning.environment().format);
         let checks = Check::all(&table, planning, state)?;
-        Ok(Self { table, given, sources, condition: None, checks, format })
+        let mut enums = Vec::new();
+        for (position, column) in table.schema.columns.iter().enumerate() {
+            let oid = column.modifier.and_then(Modifier::enum_oid);
+            enums.extend(oid.and_then(|oid| Some((position, Arc::clone(planning.enums().by_oid(oid)?)))));
+        }
+        Ok(Self { schema: table.schema.arrow(), table, given, sources, condition: None, checks, enums, format })
+    }
+
+    /// Whether a provided NULL is the only reason for which a row can be refused.
+    pub(super) fn refuses_only_nulls(&self) -> bool {
+        let is_free = |(source, column): (&Source, &Column)| match source {
+            Source::Given(_) => {
+                column.modifier.is_none() && !matches!(column.sql_type, SqlType::Varchar(Some(_)) | SqlType::Char(_))
+            }
+            Source::Null => !column.not_null,
+            Source::Default(_) | Source::Stored(_) => false,
+        };
+        self.checks.is_empty() && self.sources.iter().zip(&self.table.schema.columns).all(is_free)
     }
 
     /// Skips rows that do not satisfy the condition.
@@ -113,9 +159,10 @@ impl RowMaker {
             Some(condition) => condition.filter(arrays, rows)?,
             None => (arrays, rows),
         };
+        self.enums.iter().try_for_each(|(position, of)| of.check(&arrays[*position]))?;
         self.check_nulls(&arrays)?;
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
-        let whole = RecordBatch::try_new_with_options(self.table.schema.arrow(), arrays, &options)?;
+        let whole = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)?;
         for check in &self.checks {
             if let Some(row) = check.violated_by(&whole)? {
                 let message = format!(
@@ -150,7 +197,8 @@ impl RowMaker {
             let text = to_text(&column.sql_type, array, row, &self.format);
             text.map_or_else(|| "null".to_owned(), |text| cut(&text))
         };
-        let values: Vec<String> = arrays.iter().zip(&self.table.schema.columns).map(value).collect();
+        let values: Vec<String> =
+            arrays.iter().zip(&self.table.schema.columns).filter(|(_, of)| !of.is_hidden()).map(value).collect();
         format!("Failing row contains ({}).", values.join(", "))
     }
 
@@ -188,6 +236,7 @@ fn cut(text: &str) -> String {
 /// Checks the lengths of varchar(n) and char(n), and rounds types such as timestamp(p).
 fn fit(array: ArrayRef, column: &Column) -> Result<ArrayRef, SqlError> {
     match column.modifier {
+        Some(Modifier::Enum(_)) => Ok(array),
         Some(modifier) => Ok(round_array(&array, modifier)?),
         None => fit_text(array, &column.sql_type),
     }

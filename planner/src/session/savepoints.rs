@@ -2,11 +2,10 @@
 //! the rows that they received since the savepoint.
 
 use meridian_proto::CommandId;
-use meridian_proto::command::Command;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::transaction::Open;
+use super::transaction::{Open, end_pending};
 use crate::error::SqlError;
 use crate::exec::catalog::Overlay;
 use crate::outcome::Outcome;
@@ -15,17 +14,20 @@ use crate::sql::statement::Name;
 
 pub(super) struct Savepoint {
     name: String,
-    ddl: Vec<Command>,
-    overlay: Overlay,
-    overlay_bytes: usize,
+    mark: Mark,
     settings: Settings,
     cursors: u64,
-    /// Whether the transaction had already sent rows to data nodes.
+}
+
+/// A point in a transaction to which it can go back.
+#[derive(Clone)]
+pub(super) struct Mark {
+    ddl_count: usize,
+    overlay: Overlay,
+    /// Whether the transaction had already sent rows to data nodes, or locked any.
     had_writes: bool,
     /// Number of the next statement.
     command: u32,
-    /// Number of statements so far that may have sent rows.
-    writers: u64,
 }
 
 fn outside(what: &str) -> SqlError {
@@ -40,18 +42,7 @@ impl Session {
     pub(super) fn savepoint(&mut self, name: &str) -> Result<Outcome, SqlError> {
         let (settings, cursors) = (self.settings().clone(), self.cursors.mark());
         let open = self.block("SAVEPOINT")?;
-        open.settle();
-        let savepoint = Savepoint {
-            name: name.to_owned(),
-            ddl: open.ddl.clone(),
-            overlay: open.overlay.clone(),
-            overlay_bytes: open.overlay_bytes,
-            settings,
-            cursors,
-            had_writes: open.writes.is_some(),
-            command: open.command,
-            writers: open.writers,
-        };
+        let savepoint = Savepoint { name: name.to_owned(), mark: open.mark(), settings, cursors };
         open.savepoints.push(savepoint);
         Ok(Outcome::Done { tag: "SAVEPOINT".to_owned() })
     }
@@ -89,30 +80,43 @@ impl Session {
         let open = self.block("ROLLBACK TO SAVEPOINT")?;
         let place = open.savepoint(name)?;
         let savepoint = &open.savepoints[place];
-        if savepoint.had_writes
-            && savepoint.writers != open.writers
-            && let Some(writes) = &mut open.writes
-        {
-            writes.undo(CommandId(savepoint.command)).await?;
-        }
-        let writes = if savepoint.had_writes { None } else { open.writes.take() };
-        open.deferred.take();
-        open.ddl.clone_from(&savepoint.ddl);
-        open.overlay = savepoint.overlay.clone();
-        open.overlay_bytes = savepoint.overlay_bytes;
-        open.failed = false;
-        let (settings, cursors) = (savepoint.settings.clone(), savepoint.cursors);
+        let (mark, settings, cursors) = (savepoint.mark.clone(), savepoint.settings.clone(), savepoint.cursors);
         open.savepoints.truncate(place + 1);
+        self.go_back(mark).await?;
+        self.open_mut()?.failed = false;
         self.settings().go_back_to(settings);
         self.cursors.end_since(cursors);
-        if let Some(writes) = writes {
+        Ok(Outcome::Done { tag: "ROLLBACK".to_owned() })
+    }
+
+    /// Undoes the rows and the DDL since a mark.
+    pub(super) async fn go_back(&mut self, mark: Mark) -> Result<(), SqlError> {
+        let Some(open) = &mut self.transaction else { return Ok(()) };
+        open.run = None;
+        open.deferred.take();
+        end_pending(&self.gateway, &mut open.ddl.split_off(mark.ddl_count));
+        open.overlay = mark.overlay;
+        if let Some(writes) = open.writes.take_if(|_| !mark.had_writes && open.claimed.is_empty()) {
             writes.abort().await;
         }
-        Ok(Outcome::Done { tag: "ROLLBACK".to_owned() })
+        if let Some(writes) = &mut open.writes {
+            writes.undo(CommandId(mark.command)).await?;
+        }
+        Box::pin(self.restore_stored_columns()).await
     }
 }
 
 impl Open {
+    pub(super) fn mark(&mut self) -> Mark {
+        self.settle();
+        Mark {
+            ddl_count: self.ddl.len(),
+            overlay: self.overlay.clone(),
+            had_writes: self.writes.is_some(),
+            command: self.command,
+        }
+    }
+
     /// The index of the newest savepoint with this name.
     fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
         let place = self.savepoints.iter().rposition(|savepoint| savepoint.name == name);

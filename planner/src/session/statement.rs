@@ -2,7 +2,6 @@
 
 use arrow::datatypes::{DataType, Field, Schema};
 use datafusion::scalar::ScalarValue;
-use datafusion::sql::sqlparser::ast;
 use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
@@ -15,41 +14,46 @@ use crate::sql::catalog_types::CatalogType;
 use crate::sql::parse::parse_query_text;
 use crate::sql::statement::{HypertableCall, SpaceCall, Statement};
 
+/// The types of a statement's parameters, and the columns of its result if it has one.
+pub(super) type Described = (Vec<SqlType>, Option<Vec<OutputColumn>>);
+
 impl Session {
-    pub(super) async fn run_statement(
+    pub(super) async fn dispatch(
         &mut self,
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        if let Some(open) = &mut self.transaction
-            && may_write_rows(statement)
-        {
-            open.writers += 1;
-        }
         match statement {
             Statement::Query(query) => self.select(query, parameters, cancel).await,
             Statement::LockingQuery(query) => self.select_locked(query, parameters, cancel).await,
-            Statement::Insert(insert) => self.insert(insert, parameters, cancel).await,
-            Statement::Change(change) => self.change(change, parameters, cancel).await,
-            Statement::Truncate { names } => self.truncate(names, cancel).await,
+            Statement::Insert(insert) => Box::pin(self.insert(insert, parameters, cancel)).await,
+            Statement::Change(change) => Box::pin(self.change(change, parameters, cancel)).await,
+            Statement::Merge(merge) => Box::pin(self.merge(merge, parameters, cancel)).await,
+            Statement::Steps(steps) => Box::pin(self.run_steps(steps, parameters, cancel)).await,
+            Statement::Truncate { names, cascade, restarts } => {
+                Box::pin(self.truncate(names, *cascade, *restarts, cancel)).await
+            }
+            Statement::AlterObject(alter) => Box::pin(self.alter_object(alter, cancel)).await,
+            Statement::Comment { on, text } => self.comment(on, text, cancel).await,
+            Statement::DiscardTemporary => Box::pin(self.discard_temporary(cancel)).await,
             Statement::CopyFrom(copy) => self.copy_from(copy, cancel).await,
             Statement::CopyTo(copy) => self.copy_to(copy, cancel).await,
-            Statement::CreateTable(create) => self.create_table(create, cancel).await,
-            Statement::CreateTableAs(create) => self.create_table_as(create, parameters, cancel).await,
+            Statement::CreateTable(create) => Box::pin(self.create_table(create, cancel)).await,
+            Statement::CreateTableAs(create) => Box::pin(self.create_table_as(create, parameters, cancel)).await,
             Statement::DropTable { names, if_exists, cascade } => {
                 self.drop_tables(names, *if_exists, *cascade, cancel).await
             }
             Statement::CreateHypertable(call) => self.create_hypertable(call, cancel).await,
             Statement::ChangeSpace(call) => self.change_space(call, cancel).await,
             Statement::AlterTable(alter) => self.alter_table(alter, cancel).await,
-            Statement::ChangeTable(change) => self.change_table(change, cancel).await,
+            Statement::ChangeTable(change) => Box::pin(self.change_table(change, cancel)).await,
             Statement::CreateObject(create) => self.create_object(create, cancel).await,
-            Statement::DropObjects(drop) => self.drop_objects(drop, cancel).await,
+            Statement::DropObjects(drop) => Box::pin(self.drop_objects(drop, cancel)).await,
             Statement::Role(role) => self.change_roles(role, cancel).await,
             Statement::Call(query) => self.call(query, parameters, cancel).await,
             Statement::Begin { modes, start } => self.begin(*modes, *start),
-            Statement::Commit { chain } => self.end(true, *chain).await,
+            Statement::Commit { chain } => Box::pin(self.end(true, *chain)).await,
             Statement::Rollback { chain } => self.end(false, *chain).await,
             Statement::Savepoint { name } => self.savepoint(name),
             Statement::RollbackTo { name } => self.rollback_to(name).await,
@@ -72,7 +76,7 @@ impl Session {
             Statement::DiscardAll => self.discard_all(),
             Statement::Prepare { name, types, statement } => {
                 let known: Vec<_> = types.iter().cloned().map(Some).collect();
-                let prepared = self.prepare((**statement).clone(), &known).await?;
+                let prepared = Box::pin(self.prepare((**statement).clone(), &known)).await?;
                 self.save_prepared(name, prepared)?;
                 Ok(Outcome::Done { tag: "PREPARE".to_owned() })
             }
@@ -85,16 +89,6 @@ impl Session {
             Statement::Explain { options, statement } => self.explain(*options, statement, parameters, cancel).await,
             Statement::Refused(error) => Err(error.clone()),
         }
-    }
-
-    async fn describe_returning(
-        &mut self,
-        returning: Option<&ast::Query>,
-    ) -> Result<Option<Vec<OutputColumn>>, SqlError> {
-        Ok(match returning {
-            Some(returning) => Some(self.describe_query(returning, &[]).await?.1),
-            None => None,
-        })
     }
 
     fn deallocate(&mut self, name: Option<&str>) -> Result<Outcome, SqlError> {
@@ -141,6 +135,7 @@ impl Session {
         if self.transaction.as_ref().is_some_and(|open| !open.implicit) {
             return Err(SqlError::new("25001", "DISCARD ALL cannot run inside a transaction block"));
         }
+        self.temporary = None;
         self.prepared.clear();
         self.cursors.close(None)?;
         self.settings().reset_all();
@@ -153,7 +148,7 @@ impl Session {
         &mut self,
         statement: &Statement,
         known: &[Option<SqlType>],
-    ) -> Result<(Vec<SqlType>, Option<Vec<OutputColumn>>), SqlError> {
+    ) -> Result<Described, SqlError> {
         let plain: Vec<SqlType> = known.iter().map(|t| t.clone().unwrap_or(SqlType::Text)).collect();
         Ok(match statement {
             Statement::Query(query) => {
@@ -167,14 +162,15 @@ impl Session {
             Statement::CreateTableAs(create) => (self.describe_query(&create.query, known).await?.0, None),
             Statement::Call(query) => (self.describe_query(query, known).await?.0, None),
             Statement::Insert(insert) => {
-                let parameters = self.describe_insert(insert, known).await?;
-                (parameters, self.describe_returning(insert.returning.as_deref()).await?)
+                self.describing(|session, catalog| session.describe_insert(catalog, insert, &[], known)).await?
             }
             Statement::Change(change) => {
-                let known = self.known_of_change(change, known).await?;
-                let (parameters, _) = self.describe_query(&change.rows, &known).await?;
-                (parameters, self.describe_returning(change.returning.as_deref()).await?)
+                self.describing(|session, catalog| session.describe_change(catalog, change, known)).await?
             }
+            Statement::Merge(merge) => {
+                self.describing(|session, catalog| session.describe_merge(catalog, merge, known)).await?
+            }
+            Statement::Steps(steps) => Box::pin(self.describe_steps(steps, known)).await?,
             Statement::Explain { statement, .. } => {
                 let (parameters, _) = Box::pin(self.describe(statement, known)).await?;
                 (parameters, Some(vec![text_column("QUERY PLAN")]))
@@ -194,43 +190,6 @@ impl Session {
             _ => (plain, None),
         })
     }
-}
-
-/// Whether a statement may send rows to data nodes. Only statements that certainly do not are listed, so that a new
-/// kind of statement is handled safely.
-fn may_write_rows(statement: &Statement) -> bool {
-    !matches!(
-        statement,
-        Statement::Query(_)
-            | Statement::CopyTo(_)
-            | Statement::CreateTable(_)
-            | Statement::DropTable { .. }
-            | Statement::ChangeTable(_)
-            | Statement::CreateObject(_)
-            | Statement::DropObjects(_)
-            | Statement::Role(_)
-            | Statement::Begin { .. }
-            | Statement::Commit { .. }
-            | Statement::Rollback { .. }
-            | Statement::Savepoint { .. }
-            | Statement::RollbackTo { .. }
-            | Statement::Release { .. }
-            | Statement::SetTransaction { .. }
-            | Statement::Set { .. }
-            | Statement::Show { .. }
-            | Statement::ShowAll
-            | Statement::Reset { .. }
-            | Statement::Nothing { .. }
-            | Statement::LockTables { .. }
-            | Statement::Declare(_)
-            | Statement::Fetch { .. }
-            | Statement::CloseCursor { .. }
-            | Statement::Prepare { .. }
-            | Statement::Execute { .. }
-            | Statement::Deallocate { .. }
-            | Statement::Explain { .. }
-            | Statement::Refused(_)
-    )
 }
 
 pub(super) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
@@ -282,4 +241,17 @@ impl SpaceCall {
         columns.push(column("created", SqlType::Bool));
         columns
     }
+}
+
+/// Adds the parameter types of one part of a statement to the known ones. A part calls the parameters of other parts
+/// texts, so texts stay open.
+pub(super) fn learn_all(known: &mut Vec<Option<SqlType>>, found: Vec<SqlType>) {
+    known.resize(known.len().max(found.len()), None);
+    for (known, found) in known.iter_mut().zip(found).filter(|(_, found)| *found != SqlType::Text) {
+        known.get_or_insert(found);
+    }
+}
+
+pub(super) fn or_texts(known: Vec<Option<SqlType>>) -> Vec<SqlType> {
+    known.into_iter().map(|known| known.unwrap_or(SqlType::Text)).collect()
 }

@@ -1,21 +1,20 @@
 //! The open transaction of a session: its snapshot, its writes, its DDL, and its end.
-//!
-//! DDL and rows are two commits. COMMIT first proposes the DDL as one catalog entry, and then commits the rows.
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use arrow::array::RecordBatch;
 use meridian_client::cluster::transaction::StatementStamp;
-use meridian_client::cluster::{CatalogView, Transaction};
+use meridian_client::cluster::{CatalogView, LockWait, OwnWorkspace, Transaction};
 use meridian_proto::command::Command;
 use meridian_proto::object::ObjectKind;
-use meridian_proto::{CatalogVersion, CommandId, Refusal, Ts};
+use meridian_proto::{CatalogVersion, CommandId, Refusal, TableId, Ts};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use super::insert_run::InsertRun;
 use super::savepoints::Savepoint;
 use super::{Session, TransactionStatus};
+use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::catalog::{Deferred, NamedTables, Overlay};
 use crate::exec::source::ReadStamp;
@@ -28,9 +27,12 @@ use crate::sql::statement::{Isolation, Statement, TransactionModes};
 pub(super) const META_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A transaction that was started by BEGIN, or by a message with several statements.
+#[derive(Default)]
 pub(super) struct Open {
     /// Whether the transaction ends with the message that started it.
     pub implicit: bool,
+    /// Whether the transaction exists for a single statement, which needs several steps.
+    pub is_alone: bool,
     pub failed: bool,
     pub started_us: i64,
     /// Transaction on the data nodes; started by the first write.
@@ -39,17 +41,21 @@ pub(super) struct Open {
     pub command: u32,
     /// Snapshot of the first statement, which REPEATABLE READ keeps.
     pub snapshot: Option<(Ts, CatalogVersion)>,
-    pub named: NamedTables,
+
     pub ddl: Vec<Command>,
     /// Changes by functions of the last statement.
     pub deferred: Deferred,
     pub overlay: Overlay,
-    pub overlay_bytes: usize,
+    pub workspace: Option<OwnWorkspace>,
+    /// Existing tables that the workspace has claimed.
+    pub claimed: Vec<TableId>,
     pub savepoints: Vec<Savepoint>,
-    /// Number of statements that may have sent rows to data nodes.
-    pub writers: u64,
-    /// Statements to run after the commit, which adapt existing rows to altered tables.
-    pub follow_ups: Vec<String>,
+    /// Rows of consecutive INSERTs that are not sent yet.
+    pub run: Option<Box<InsertRun>>,
+    /// Whether the last statement was an INSERT.
+    pub has_inserted: bool,
+    /// The moment at which all steps of the running statement read.
+    pub pinned: Option<Moment>,
 }
 
 /// The snapshot and the catalog with which a statement runs.
@@ -58,7 +64,10 @@ pub(super) struct Moment {
     pub snapshot: Ts,
     pub version: CatalogVersion,
     pub view: Arc<CatalogView>,
+    /// Number with which the statement writes.
     pub command: CommandId,
+    /// First command whose writes the statement does not see.
+    pub unseen: CommandId,
 }
 
 impl Moment {
@@ -104,19 +113,18 @@ impl Session {
     /// Handles an error of a statement. An explicit transaction becomes failed, an implicit one is rolled back.
     pub async fn on_error(&mut self) {
         self.copy = None;
+        self.results.clear();
+        if let Some(open) = &mut self.transaction {
+            (open.run, open.pinned) = (None, None);
+        }
         match &mut self.transaction {
             // ROLLBACK TO may need the transaction's whole state.
             Some(open) if !open.savepoints.is_empty() => open.failed = true,
             Some(open) if !open.implicit => {
                 open.failed = true;
                 self.cursors.end(false);
-                open.overlay = Overlay::default();
-                open.ddl.clear();
-                open.deferred.take();
-                // The staged rows can never be committed, so data nodes may discard them now.
-                if let Some(writes) = open.writes.take() {
-                    writes.abort().await;
-                }
+                // Nothing can be committed any more, so others need not wait for the ROLLBACK.
+                open.discard(&self.gateway).await;
             }
             Some(_) => self.rollback().await,
             None => {}
@@ -132,7 +140,7 @@ impl Session {
         Err(SqlError::new("25P02", "current transaction is aborted, commands ignored until end of transaction block"))
     }
 
-    fn open(&mut self, implicit: bool) {
+    pub(super) fn open(&mut self, implicit: bool) {
         let isolation = self.settings().text("default_transaction_isolation").to_owned();
         let read_only = self.settings().text("default_transaction_read_only").to_owned();
         let mut settings = self.settings();
@@ -141,22 +149,8 @@ impl Session {
         let _ = settings.set("transaction_isolation", &isolation, true);
         let _ = settings.set("transaction_read_only", &read_only, true);
         drop(settings);
-        self.transaction = Some(Open {
-            implicit,
-            failed: false,
-            started_us: clock_us(),
-            writes: None,
-            command: 0,
-            snapshot: None,
-            named: NamedTables::default(),
-            ddl: Vec::new(),
-            deferred: Deferred::default(),
-            overlay: Overlay::default(),
-            overlay_bytes: 0,
-            savepoints: Vec::new(),
-            writers: 0,
-            follow_ups: Vec::new(),
-        });
+        self.named = NamedTables::default();
+        self.transaction = Some(Open { implicit, started_us: clock_us(), ..Open::default() });
     }
 
     pub(super) fn begin(&mut self, modes: TransactionModes, start: bool) -> Result<Outcome, SqlError> {
@@ -237,117 +231,105 @@ impl Session {
     }
 
     pub(super) async fn commit(&mut self) -> Result<(), SqlError> {
-        if let Err(error) = self.cursors.hold().await {
+        if let Err(error) = self.before_commit().await {
             self.rollback().await;
             return Err(error);
         }
-        let Some(mut open) = self.transaction.take() else { return Ok(()) };
-        open.settle();
-        let follow_ups = std::mem::take(&mut open.follow_ups);
+        let Some(open) = self.transaction.take() else { return Ok(()) };
         let committed = self.commit_open(open).await;
         self.cursors.end(committed.is_ok());
         self.settings().end(committed.is_ok());
-        if committed.is_ok() && !follow_ups.is_empty() {
-            Box::pin(self.run_steps(&follow_ups, &CancellationToken::new())).await?;
-        }
         committed
     }
 
+    async fn before_commit(&mut self) -> Result<(), SqlError> {
+        self.cursors.hold().await?;
+        let Some(open) = &mut self.transaction else { return Ok(()) };
+        open.settle();
+        if open.ddl.is_empty() && open.workspace.is_none() && !self.acts_on_commit() {
+            return self.end_run(true).await;
+        }
+        self.end_run(false).await?;
+        Box::pin(self.act_on_commit()).await?;
+        Box::pin(self.prepare_workspace()).await
+    }
+
     async fn commit_open(&mut self, open: Open) -> Result<(), SqlError> {
-        let mut writes = open.writes;
-        let has_ddl = !open.ddl.is_empty();
-        if has_ddl {
-            let version = match self.commit_ddl(open.ddl).await {
-                Ok(version) => version,
-                Err(refusal) => {
-                    if let Some(writes) = writes {
-                        writes.abort().await;
-                    }
-                    return Err(refusal.into());
-                }
-            };
-            let rows: Vec<_> = open.overlay.created.into_iter().filter(|pending| !pending.rows.is_empty()).collect();
-            if !rows.is_empty() {
-                let stamped = self.gateway.cluster.meta.timestamp(meta_deadline()).await;
-                let (snapshot, newest) = stamped.map_err(partly_applied)?;
-                let version = version.max(newest);
-                let arrived = self.gateway.cluster.catalog.wait_for(version, meta_deadline()).await;
-                let view = arrived.map_err(partly_applied)?;
-                let stamp = StatementStamp { snapshot, version, command: CommandId(open.command) };
-                let writes = writes.get_or_insert_with(|| self.gateway.transactions.begin());
-                for pending in rows {
-                    let table = view.table_by_name(&pending.table.namespace, &pending.table.name);
-                    let dropped = || Refusal::Conflict(format!("table {} was dropped", pending.table.name));
-                    let table = table.ok_or_else(dropped).map_err(partly_applied)?;
-                    for batch in pending.rows {
-                        writes.send(table, batch, stamp).await.map_err(partly_applied)?;
-                    }
-                }
-            }
-        }
-        let Some(writes) = writes else { return Ok(()) };
-        let committed = writes.commit().await.map_err(Refusal::from);
-        committed.map_err(|refusal| if has_ddl { partly_applied(refusal) } else { refusal })?;
-        Ok(())
-    }
-
-    /// Proposes all DDL of a transaction as one catalog entry.
-    async fn commit_ddl(&self, mut ddl: Vec<Command>) -> Result<CatalogVersion, Refusal> {
+        let Open { writes, workspace, mut ddl, .. } = open;
         let cluster = &self.gateway.cluster;
-        self.end_pending(&mut ddl);
+        end_pending(&self.gateway, &mut ddl);
         let sealed = self.seal_for(&mut ddl).await?;
-        match cluster.meta.propose(Command::Batch(ddl), meta_deadline()).await {
-            Ok((_, version)) => Ok(version),
-            Err(unknown @ Refusal::OutcomeUnknown(_)) => Err(unknown),
-            Err(refusal) => {
-                cluster.reopen(sealed);
-                Err(refusal)
+        let committed = match workspace {
+            Some(workspace) => {
+                writes.unwrap_or_else(|| self.gateway.transactions.begin()).commit_with(workspace, ddl).await
             }
-        }
-    }
-
-    /// Saves the current values of sequences that the transaction created, so that they continue from there.
-    fn end_pending(&self, ddl: &mut [Command]) {
-        for command in ddl {
-            if let Command::CreateObject { object, .. } = command
-                && let Some(left) = self.gateway.sequences.end_pending(object.oid)
-            {
-                object.kind = ObjectKind::Sequence(left);
+            // The transaction has either DDL or rows. Its locks end last.
+            None => {
+                async {
+                    if !ddl.is_empty() {
+                        cluster.meta.propose(Command::Batch(ddl), meta_deadline()).await?;
+                    }
+                    if let Some(writes) = writes {
+                        writes.commit().await?;
+                    }
+                    Ok(())
+                }
+                .await
             }
+        };
+        if committed.as_ref().is_err_and(|refusal| !matches!(refusal, Refusal::OutcomeUnknown(_))) {
+            cluster.reopen(sealed);
         }
+        Ok(committed?)
     }
 
     pub(super) async fn rollback(&mut self) {
         self.cursors.end(false);
         let Some(mut open) = self.transaction.take() else { return };
-        self.end_pending(&mut open.ddl);
-        if let Some(writes) = open.writes {
-            writes.abort().await;
-        }
+        open.discard(&self.gateway).await;
         self.settings().end(false);
     }
 
     /// Gets a timestamp and the catalog for the next statement (R1, R2).
     pub(super) async fn moment(&mut self, cancel: &CancellationToken) -> Result<Moment, SqlError> {
-        let gateway = Arc::clone(&self.gateway);
+        if let Some(open) = &mut self.transaction
+            && let Some(pinned) = open.pinned.clone()
+        {
+            return Ok(Moment { command: open.next_command(), ..pinned });
+        }
         let keeps = self.keeps_snapshot();
-        let kept = self.transaction.as_ref().and_then(|open| open.snapshot).filter(|_| keeps);
-        let (snapshot, version) = match kept {
-            Some(kept) => kept,
-            None => cancellable(cancel, gateway.cluster.meta.timestamp(meta_deadline())).await?,
+        let (snapshot, version, view) = match self.transaction.as_ref().and_then(|open| open.snapshot).filter(|_| keeps)
+        {
+            Some((snapshot, version)) => (
+                snapshot,
+                version,
+                cancellable(cancel, self.gateway.cluster.catalog.wait_for(version, meta_deadline())).await?,
+            ),
+            None => cancellable(cancel, self.gateway.transactions.snapshot(meta_deadline())).await?,
         };
-        let view = cancellable(cancel, gateway.cluster.catalog.wait_for(version, meta_deadline())).await?;
-        let mut command = 0;
+        let mut command = CommandId(0);
         if let Some(open) = &mut self.transaction {
             open.settle();
-            if let Some(table) = open.named.changed_in(&view).filter(|_| keeps) {
+            if keeps && let Some(table) = self.named.changed_in(&view) {
                 return Err(Refusal::Conflict(format!("table \"{table}\" was dropped or changed")).into());
             }
             open.snapshot = keeps.then_some((snapshot, version));
-            command = open.command;
-            open.command += 1;
+            command = open.next_command();
         }
-        Ok(Moment { snapshot, version, view, command: CommandId(command) })
+        Ok(Moment { snapshot, version, view, command, unseen: command })
+    }
+
+    /// The open transaction of a statement that always runs in one.
+    pub(super) fn open_mut(&mut self) -> Result<&mut Open, SqlError> {
+        self.transaction.as_mut().ok_or_else(|| SqlError::new("XX000", "the statement needs a transaction"))
+    }
+
+    pub(super) fn is_alone(&self) -> bool {
+        self.transaction.as_ref().is_none_or(|open| open.is_alone)
+    }
+
+    pub(super) fn lock_wait(&self) -> LockWait {
+        self.settings().lock_timeout().map_or(LockWait::ForEver, LockWait::AtMost)
     }
 
     /// The snapshot, version and own writes that a statement reads by.
@@ -356,30 +338,31 @@ impl Session {
         ReadStamp {
             snapshot: moment.snapshot,
             version: moment.version,
-            own: own.map(|writes| (writes.id(), moment.command)),
+            own: own.map(|writes| (writes.id(), moment.unseen)),
             query: self.gateway.next_query(),
         }
-    }
-
-    /// Keeps rows in memory until the commit, for a table that this transaction created.
-    pub(super) fn keep_rows(&mut self, index: usize, batch: RecordBatch) -> Result<(), SqlError> {
-        let Some(open) = &mut self.transaction else {
-            return Err(SqlError::new("XX000", "rows of an uncommitted table outside of its transaction"));
-        };
-        open.overlay_bytes += batch.get_array_memory_size();
-        if open.overlay_bytes > PENDING_BYTES_MAX {
-            let message = "too many rows for a table that the same transaction created";
-            return Err(SqlError::unsupported(message).with_hint(format!(
-                "COMMIT the CREATE TABLE first; up to {} MiB of rows can go with it in one transaction.",
-                PENDING_BYTES_MAX >> 20
-            )));
-        }
-        open.overlay.created[index].rows.push(batch);
-        Ok(())
     }
 }
 
 impl Open {
+    fn next_command(&mut self) -> CommandId {
+        self.command += 1;
+        CommandId(self.command - 1)
+    }
+
+    /// Aborts the rows and the DDL.
+    async fn discard(&mut self, gateway: &GatewayContext) {
+        end_pending(gateway, &mut std::mem::take(&mut self.ddl));
+        self.overlay = Overlay::default();
+        self.deferred.take();
+        if let Some(writes) = self.writes.take() {
+            writes.abort().await;
+        }
+        if let Some(workspace) = self.workspace.take() {
+            workspace.close().await;
+        }
+    }
+
     /// Makes the changes by functions a part of the DDL, in the order of the statements.
     pub(super) fn settle(&mut self) {
         for command in self.deferred.take() {
@@ -391,22 +374,22 @@ impl Open {
     }
 }
 
-/// Maximum size of rows in memory for tables that are not committed yet.
-const PENDING_BYTES_MAX: usize = 64 << 20;
-
-/// Changes an error of the rows' commit after the DDL was committed. Such an error must not claim that nothing was
-/// applied (R25).
-fn partly_applied(refusal: Refusal) -> Refusal {
-    match refusal {
-        Refusal::OutcomeUnknown(_) => refusal,
-        refusal => Refusal::OutcomeUnknown(format!("the tables were changed, the rows not written: {refusal}")),
-    }
-}
-
 fn check_isolation(isolation: Isolation) -> Result<(), SqlError> {
     if isolation == Isolation::Serializable {
         return Err(SqlError::unsupported("isolation level SERIALIZABLE is not supported")
             .with_hint("REPEATABLE READ is snapshot isolation."));
     }
     Ok(())
+}
+
+/// Saves the current values of sequences that the transaction created, so that they continue from there.
+pub(super) fn end_pending(gateway: &GatewayContext, ddl: &mut [Command]) {
+    for command in ddl {
+        if let Command::CreateObject { object, .. } = command
+            && let ObjectKind::Sequence(sequence) = &mut object.kind
+            && let Some(left) = gateway.sequences.end_pending(object.oid)
+        {
+            sequence.next = left.next;
+        }
+    }
 }

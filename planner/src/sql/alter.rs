@@ -7,7 +7,7 @@ use meridian_proto::compression::{CompressionChange, OrderByName};
 
 use super::parse::parse_sql;
 use super::statement::{AlterTable, CompressionOptions, Name, Statement};
-use super::table_change;
+use super::table_change::{self, TableChange};
 use super::tokens::{Cursor, tokenize};
 use crate::error::SqlError;
 
@@ -29,6 +29,12 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let (schema, name) = cursor.qualified()?;
     let _ = cursor.eat(&Token::Mul);
     let table = Name { schema, name };
+    if let Some(action) = table_change::single_action(cursor)? {
+        cursor.expect_end()?;
+        return Ok(Statement::ChangeTable(
+            TableChange { table, if_exists, actions: vec![action], tag: "ALTER TABLE" }.into(),
+        ));
+    }
     let resets = cursor.is_word("reset");
     if !(resets || cursor.is_word("set")) || cursor.rest().get(1).map(|token| &token.token) != Some(&Token::LParen) {
         return match parse_sql(cursor.text, all)? {

@@ -1,12 +1,15 @@
-//! UPDATE, DELETE and TRUNCATE as queries. One query finds the rows to change and computes their new values. Another
-//! one computes RETURNING from the written rows.
+//! UPDATE, DELETE and TRUNCATE. A query finds the rows to change and computes their new values.
 
+use std::collections::HashSet;
+use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_proto::catalog::Table;
 
 use super::ddl::{identifier, object_name};
-use super::parse::{parse_query_text, parse_sql};
+use super::parse::{parse_expression, parse_query_text, parse_sql};
+use super::returning::Returning;
 use super::statement::{ConflictTarget, ConflictUpdate, Name, OnConflict, Statement};
 use super::tokens::Cursor;
 use crate::error::SqlError;
@@ -14,60 +17,169 @@ use crate::error::SqlError;
 /// Column that numbers the rows of a joined target table, so that each row is changed only once.
 const ROW_NUMBER: &str = "meridian.row";
 
+/// Name of the relation with all stored columns of a target that has hidden ones.
+pub(crate) const STORED: &str = "meridian.stored";
+
 #[derive(Clone, Debug)]
 pub struct Change {
-    pub table: Name,
-    /// Query for the rows to change: the table's columns, then a row number if the table is joined, then one value for
-    /// each of `columns`.
-    pub rows: Arc<ast::Query>,
-    /// Whether the query may return a row of the table several times.
-    pub is_joined: bool,
-    /// Columns that get new values; `None` for DELETE.
-    pub columns: Option<Vec<String>>,
-    /// Columns that are set to their DEFAULT.
-    pub defaults: Vec<String>,
-    /// Parameters, counted from 1, that are a column's new value without any calculation.
-    pub parameters: Vec<(usize, String)>,
-    /// Query of RETURNING over the written or deleted rows.
-    pub returning: Option<Arc<ast::Query>>,
+    pub target: Target,
+    pub with: Option<ast::With>,
+    /// Tables of FROM or USING.
+    pub others: Vec<ast::TableWithJoins>,
+    pub selection: Option<ast::Expr>,
+    /// Columns with their new values; `None` for DELETE.
+    pub values: Option<Vec<(String, ast::Expr)>>,
+    pub returning: Option<Returning>,
+}
+
+/// The table that a statement writes to.
+#[derive(Clone, Debug)]
+pub struct Target {
+    pub name: Name,
+    written: ast::ObjectName,
+    /// Name that the statement's expressions use for the table.
+    pub shown: ast::Ident,
+}
+
+impl Target {
+    pub(super) fn try_new(name: &ast::ObjectName, alias: Option<&ast::Ident>) -> Result<Self, SqlError> {
+        let shown = alias.or_else(|| name.0.last()?.as_ident()).ok_or_else(no_table)?.clone();
+        Ok(Self { name: object_name(name)?, written: name.clone(), shown })
+    }
+
+    pub(super) fn of_factor(factor: &ast::TableFactor) -> Result<Self, SqlError> {
+        let ast::TableFactor::Table { name, alias, args: None, .. } = factor else { return Err(no_table()) };
+        Self::try_new(name, alias.as_ref().map(|alias| &alias.name))
+    }
+
+    /// Whether an expression is a column of the table; `None` if it is no column at all.
+    pub(super) fn has_column(&self, table: &Table, expr: &ast::Expr) -> Option<bool> {
+        match expr {
+            ast::Expr::Identifier(name) => Some(table.schema.position(&identifier(name)).is_some()),
+            ast::Expr::CompoundIdentifier(names) => {
+                Some(names.len() == 2 && identifier(&names[0]) == identifier(&self.shown))
+            }
+            _ => None,
+        }
+    }
+
+    /// Removes the schema from `schema.table.column`, since queries know the table by an alias.
+    pub(super) fn unqualify(&self, node: &mut impl ast::VisitMut) {
+        let _: ControlFlow<()> = ast::visit_expressions_mut(node, |expr| {
+            if let ast::Expr::CompoundIdentifier(names) = expr
+                && let [schema, table, _] = names.as_slice()
+                && Some(identifier(schema)) == self.name.schema
+                && identifier(table) == self.name.name
+            {
+                names.remove(0);
+            }
+            ControlFlow::Continue(())
+        });
+    }
 }
 
 impl Change {
     /// First word of the command tag.
     #[must_use]
     pub fn tag(&self) -> &'static str {
-        if self.columns.is_some() { "UPDATE" } else { "DELETE" }
+        if self.values.is_some() { "UPDATE" } else { "DELETE" }
+    }
+
+    /// The assignments other than DEFAULT.
+    pub(crate) fn computed(&self) -> impl Iterator<Item = &(String, ast::Expr)> {
+        self.values.iter().flatten().filter(|(_, value)| !is_default(value))
+    }
+
+    /// Whether the rows need numbers: a join may repeat a row, and without a key two rows may be equal.
+    pub(crate) fn is_numbered(&self, table: &Table) -> bool {
+        !self.others.is_empty() && table.primary_key().is_none()
+    }
+
+    /// Query for the rows to change: the table's columns, the row's number if needed, `carried`, and the computed values.
+    pub(crate) fn rows(&self, table: &Table, carried: &[ast::Expr]) -> Result<ast::Query, SqlError> {
+        let has_hidden = table.schema.columns.iter().any(|column| column.is_hidden());
+        let name = if has_hidden { format!("\"{STORED}\"") } else { self.target.written.to_string() };
+        let shown = &self.target.shown;
+        let mut rows = format!("{name} AS {shown}");
+        if self.is_numbered(table) {
+            rows = format!("(SELECT *, row_number() OVER () AS \"{ROW_NUMBER}\" FROM {rows}) AS {shown}");
+        }
+        select(&format!("SELECT {shown}.* FROM {rows}"), self.with.clone(), |select| {
+            if let ast::TableFactor::Derived { subquery, .. } = &mut select.from[0].relation
+                && let ast::SetExpr::Select(numbered) = subquery.body.as_mut()
+            {
+                // The optimizer moves no condition below a window function, so all chunks would be read.
+                numbered.selection = self.selection.as_ref().and_then(|all| self.own_conditions(table, all));
+            }
+            select.projection.extend(numbered_items(carried.iter().chain(self.computed().map(|(_, value)| value))));
+            select.from.extend_from_slice(&self.others);
+            select.selection.clone_from(&self.selection);
+        })
+    }
+
+    /// The parts of a conjunction that name only columns of the target, and may be evaluated twice.
+    fn own_conditions(&self, table: &Table, condition: &ast::Expr) -> Option<ast::Expr> {
+        match condition {
+            ast::Expr::Nested(inner) => self.own_conditions(table, inner),
+            ast::Expr::BinaryOp { left, op: ast::BinaryOperator::And, right } => {
+                all_of([left, right].into_iter().filter_map(|part| self.own_conditions(table, part)))
+            }
+            _ => {
+                let is_foreign = |expr: &ast::Expr| match expr {
+                    ast::Expr::Function(call) => !call.name.to_string().eq_ignore_ascii_case("now"),
+                    _ => self.target.has_column(table, expr) == Some(false),
+                };
+                (!has_query(condition) && !any_expression(condition, is_foreign)).then(|| condition.clone())
+            }
+        }
     }
 }
 
-pub(super) fn delete(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    let ast::Statement::Delete(delete) = parse_sql(cursor.text, cursor.rest())? else { return Err(cursor.error()) };
-    let (ast::FromTable::WithFromKeyword(mut from) | ast::FromTable::WithoutKeyword(mut from)) = delete.from;
-    let Some(target) = from.pop().filter(|_| from.is_empty() && delete.tables.is_empty()) else {
-        return Err(cursor.error());
-    };
-    if !delete.order_by.is_empty() || delete.limit.is_some() {
-        return Err(cursor.error());
-    }
-    let others = delete.using.unwrap_or_default();
-    change(target, others, delete.selection, None, delete.returning)
+pub(super) fn delete(mut delete: ast::Delete, with: Option<ast::With>) -> Result<Change, SqlError> {
+    let (ast::FromTable::WithFromKeyword(from) | ast::FromTable::WithoutKeyword(from)) = &delete.from;
+    let is_postgresql = delete.tables.is_empty() && delete.order_by.is_empty() && delete.limit.is_none();
+    let target = only_table(from, is_postgresql)?;
+    target.unqualify(&mut delete);
+    let returning = delete.returning.map(|items| Returning::new(&target, &with, items));
+    Ok(Change {
+        target,
+        with,
+        others: delete.using.unwrap_or_default(),
+        selection: delete.selection,
+        values: None,
+        returning,
+    })
 }
 
-pub(super) fn update(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    let ast::Statement::Update(update) = parse_sql(cursor.text, cursor.rest())? else { return Err(cursor.error()) };
-    if update.or.is_some() || !update.order_by.is_empty() || update.limit.is_some() {
-        return Err(cursor.error());
-    }
+pub(super) fn update(mut update: ast::Update, with: Option<ast::With>) -> Result<Change, SqlError> {
+    let is_postgresql = update.or.is_none() && update.order_by.is_empty() && update.limit.is_none();
+    let target = only_table(std::slice::from_ref(&update.table), is_postgresql)?;
+    target.unqualify(&mut update);
     let others = match update.from {
         None => Vec::new(),
         Some(ast::UpdateTableFromKind::AfterSet(from)) => from,
-        Some(ast::UpdateTableFromKind::BeforeSet(_)) => return Err(cursor.error()),
+        Some(ast::UpdateTableFromKind::BeforeSet(_)) => return Err(no_table()),
     };
-    let mut values = Vec::new();
-    for assignment in update.assignments {
-        assign(assignment, &mut values)?;
+    let returning = update.returning.map(|items| Returning::new(&target, &with, items));
+    Ok(Change {
+        target,
+        with,
+        others,
+        selection: update.selection,
+        values: Some(assignments(update.assignments)?),
+        returning,
+    })
+}
+
+fn only_table(from: &[ast::TableWithJoins], is_postgresql: bool) -> Result<Target, SqlError> {
+    match from {
+        [table] if is_postgresql && table.joins.is_empty() => Target::of_factor(&table.relation),
+        _ => Err(no_table()),
     }
-    change(update.table, others, update.selection, Some(values), update.returning)
+}
+
+fn no_table() -> SqlError {
+    SqlError::new("42601", "syntax error: one table is changed, without ORDER BY and LIMIT")
 }
 
 /// Reads TRUNCATE. Each table is emptied as by DELETE.
@@ -76,7 +188,33 @@ pub(super) fn truncate(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Err(cursor.error());
     };
     let names = truncate.table_names.iter().map(|target| object_name(&target.name)).collect::<Result<_, _>>()?;
-    Ok(Statement::Truncate { names })
+    let cascade = truncate.cascade == Some(ast::CascadeOption::Cascade);
+    Ok(Statement::Truncate {
+        names,
+        cascade,
+        restarts: truncate.identity == Some(ast::TruncateIdentityOption::Restart),
+    })
+}
+
+pub(super) fn assignments(all: Vec<ast::Assignment>) -> Result<Vec<(String, ast::Expr)>, SqlError> {
+    let mut values = Vec::new();
+    all.into_iter().try_for_each(|assignment| assign(assignment, &mut values))?;
+    let mut seen = HashSet::new();
+    if let Some((column, _)) = values.iter().find(|(column, _)| !seen.insert(column)) {
+        return Err(SqlError::new("42601", format!("multiple assignments to same column \"{column}\"")));
+    }
+    Ok(values)
+}
+
+/// One scalar subquery for each column of `SET (a, b) = (SELECT ...)`.
+fn columns_of_subquery(query: &ast::Query, count: usize) -> Result<Vec<ast::Expr>, SqlError> {
+    let names: Vec<String> = (0..count).map(|index| format!("c{index}")).collect();
+    names
+        .iter()
+        .map(|name| {
+            parse_expression(&format!("(SELECT {name} FROM ({query}) AS \"meridian.set\" ({}))", names.join(", ")))
+        })
+        .collect()
 }
 
 /// Adds the columns and values of an assignment: `a = 1` or `(a, b) = (1, 2)`.
@@ -96,7 +234,12 @@ fn assign(assignment: ast::Assignment, values: &mut Vec<(String, ast::Expr)>) ->
                 ast::Expr::Tuple(_) => {
                     return Err(SqlError::new("42601", "number of columns does not match number of values"));
                 }
-                _ => return Err(SqlError::unsupported("UPDATE ... SET (a, b) = (SELECT ...) is not supported")),
+                ast::Expr::Subquery(query) => columns_of_subquery(&query, names.len())?,
+                _ => {
+                    return Err(SqlError::unsupported(
+                        "source for a multiple-column UPDATE item must be a sub-SELECT or a list",
+                    ));
+                }
             };
             for (name, value) in names.iter().zip(given) {
                 values.push((column(name)?, value));
@@ -121,58 +264,11 @@ pub(super) fn on_conflict(conflict: ast::OnConflict, shown: String) -> Result<On
             return Err(SqlError::new("42601", message).with_hint("For example, ON CONFLICT (column_name)."));
         }
         ast::OnConflictAction::DoUpdate(update) => {
-            let mut values = Vec::new();
-            for assignment in update.assignments {
-                assign(assignment, &mut values)?;
-            }
+            let values = assignments(update.assignments)?;
             Some(ConflictUpdate { values, condition: update.selection })
         }
     };
     Ok(OnConflict { target, update, shown })
-}
-
-fn change(
-    target: ast::TableWithJoins,
-    others: Vec<ast::TableWithJoins>,
-    selection: Option<ast::Expr>,
-    values: Option<Vec<(String, ast::Expr)>>,
-    returning: Option<Vec<ast::SelectItem>>,
-) -> Result<Statement, SqlError> {
-    let ast::TableFactor::Table { name, alias, .. } = &target.relation else {
-        return Err(SqlError::new("42601", "syntax error: a table's name is expected"));
-    };
-    if !target.joins.is_empty() {
-        return Err(SqlError::new("42601", "syntax error: only one table can be changed"));
-    }
-    let table = object_name(name)?;
-    let shown = match (alias, name.0.last().and_then(|part| part.as_ident())) {
-        (Some(alias), _) => alias.name.clone(),
-        (None, Some(name)) => name.clone(),
-        (None, None) => return Err(SqlError::new("42601", "syntax error: a table's name is expected")),
-    };
-    let returning = returning.map(|items| written(&target, items)).transpose()?;
-    let is_joined = !others.is_empty();
-    let mut from = vec![if is_joined { numbered(name, &shown)? } else { named(target.clone(), &shown) }];
-    from.extend(others);
-    let whole = ast::SelectItemQualifiedWildcardKind::ObjectName(ast::ObjectName::from(vec![shown]));
-    let mut projection = vec![ast::SelectItem::QualifiedWildcard(whole, ast::WildcardAdditionalOptions::default())];
-    let mut parameters = Vec::new();
-    let mut columns = values.is_some().then(Vec::new);
-    let mut defaults = Vec::new();
-    for (number, (column, expr)) in values.into_iter().flatten().enumerate() {
-        if is_default(&expr) {
-            defaults.push(column);
-            continue;
-        }
-        if let Some(number) = parameter(&expr) {
-            parameters.push((number, column.clone()));
-        }
-        let alias = ast::Ident::with_quote('"', format!("meridian.value{number}"));
-        projection.push(ast::SelectItem::ExprWithAlias { expr, alias });
-        columns.get_or_insert_default().push(column);
-    }
-    let rows = query(projection, from, selection)?;
-    Ok(Statement::Change(Arc::new(Change { table, rows, is_joined, columns, defaults, parameters, returning })))
 }
 
 /// Whether an expression is the keyword DEFAULT. Elsewhere that word cannot stand alone.
@@ -181,55 +277,55 @@ pub(crate) fn is_default(expr: &ast::Expr) -> bool {
         if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
 }
 
-fn parameter(expr: &ast::Expr) -> Option<usize> {
+/// The number of a parameter, counted from 1.
+pub(crate) fn parameter_number(expr: &ast::Expr) -> Option<usize> {
     let ast::Expr::Value(value) = expr else { return None };
     let ast::Value::Placeholder(name) = &value.value else { return None };
     name.strip_prefix('$')?.parse().ok().filter(|number| *number > 0)
 }
 
-/// Query of RETURNING. The written rows replace the table when it runs.
-fn written(target: &ast::TableWithJoins, items: Vec<ast::SelectItem>) -> Result<Arc<ast::Query>, SqlError> {
-    query(items, vec![target.clone()], None)
-}
-
-/// Query of RETURNING for an INSERT into this table, as [`written`].
-pub(super) fn written_into(name: &ast::ObjectName, items: Vec<ast::SelectItem>) -> Result<Arc<ast::Query>, SqlError> {
-    let all = parse_query_text(&format!("SELECT * FROM {name}"))?;
-    let ast::SetExpr::Select(select) = all.body.as_ref() else { return Err(SqlError::new("42601", "syntax error")) };
-    query(items, select.from.clone(), None)
-}
-
-/// The table with the name that the statement uses for it as its alias, also where the table is written with a schema.
-fn named(mut target: ast::TableWithJoins, shown: &ast::Ident) -> ast::TableWithJoins {
-    if let ast::TableFactor::Table { alias: alias @ None, .. } = &mut target.relation {
-        *alias = Some(ast::TableAlias { explicit: true, name: shown.clone(), columns: Vec::new(), at: None });
-    }
-    target
-}
-
-/// The table as a subquery that numbers its rows.
-fn numbered(name: &ast::ObjectName, shown: &ast::Ident) -> Result<ast::TableWithJoins, SqlError> {
-    let text = format!("SELECT *, row_number() OVER () AS \"{ROW_NUMBER}\" FROM {name}");
-    let alias = ast::TableAlias { explicit: true, name: shown.clone(), columns: Vec::new(), at: None };
-    let relation = ast::TableFactor::Derived {
-        lateral: false,
-        subquery: Box::new(ast::Query::clone(&*parse_query_text(&text)?)),
-        alias: Some(alias),
-        sample: None,
-    };
-    Ok(ast::TableWithJoins { relation, joins: Vec::new() })
-}
-
-fn query(
-    projection: Vec<ast::SelectItem>,
-    from: Vec<ast::TableWithJoins>,
-    selection: Option<ast::Expr>,
-) -> Result<Arc<ast::Query>, SqlError> {
-    let mut query = ast::Query::clone(&*parse_query_text("SELECT 1")?);
+/// A SELECT from a text, completed by parts of a statement.
+pub(super) fn select(
+    text: &str,
+    with: Option<ast::With>,
+    complete: impl FnOnce(&mut ast::Select),
+) -> Result<ast::Query, SqlError> {
+    let mut query = Arc::unwrap_or_clone(parse_query_text(text)?);
+    query.with = with;
     if let ast::SetExpr::Select(select) = query.body.as_mut() {
-        select.projection = projection;
-        select.from = from;
-        select.selection = selection;
+        complete(select);
     }
-    Ok(Arc::new(query))
+    Ok(query)
+}
+
+/// Select items with names that no column has.
+pub(super) fn numbered_items<'a>(values: impl Iterator<Item = &'a ast::Expr>) -> Vec<ast::SelectItem> {
+    values
+        .enumerate()
+        .map(|(index, expr)| ast::SelectItem::ExprWithAlias { expr: expr.clone(), alias: value_name(index) })
+        .collect()
+}
+
+pub(crate) fn value_name(index: usize) -> ast::Ident {
+    ast::Ident::with_quote('"', format!("meridian.value{index}"))
+}
+
+pub(super) fn all_of(conditions: impl Iterator<Item = ast::Expr>) -> Option<ast::Expr> {
+    let nested = conditions.map(|condition| ast::Expr::Nested(Box::new(condition)));
+    nested.reduce(|left, right| ast::Expr::BinaryOp {
+        left: left.into(),
+        op: ast::BinaryOperator::And,
+        right: right.into(),
+    })
+}
+
+pub(super) fn has_query(node: &impl ast::Visit) -> bool {
+    any_expression(node, |expr| {
+        matches!(expr, ast::Expr::Subquery(_) | ast::Expr::Exists { .. } | ast::Expr::InSubquery { .. })
+    }) || ast::visit_relations(node, |_| ControlFlow::Break(())).is_break()
+}
+
+fn any_expression(node: &impl ast::Visit, is_it: impl Fn(&ast::Expr) -> bool) -> bool {
+    ast::visit_expressions(node, |expr| if is_it(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+        .is_break()
 }

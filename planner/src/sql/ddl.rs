@@ -2,10 +2,10 @@
 //! ignored.
 
 use datafusion::sql::sqlparser::ast::{self, ColumnOption, CreateTableOptions, Expr};
-use meridian_proto::ColumnId;
 use meridian_proto::constraint::{Generated, GeneratedKind};
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
+use meridian_proto::{ColumnId, SqlType};
 
 use super::constraints;
 use super::sequences::{of_type, serial_type, with_options};
@@ -17,6 +17,7 @@ use crate::error::SqlError;
 pub(super) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
     refuse_forms(table)?;
     let (mut specs, mut sequences, mut generated) = (Vec::new(), Vec::new(), Vec::new());
+    let mut user_types = Vec::new();
     let mut columns: Vec<Column> = Vec::with_capacity(table.columns.len());
     for definition in &table.columns {
         let new = new_column(definition)?;
@@ -24,6 +25,7 @@ pub(super) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         specs.extend(new.constraints);
         sequences.extend(new.sequence.map(|sequence| (id, sequence)));
         generated.extend(new.generated.map(|kind| Generated { column: id, kind }));
+        user_types.extend(new.user_type.map(|name| (columns.len(), name)));
         let column = new.column;
         if columns.iter().any(|known| known.name == column.name) {
             return Err(SqlError::new("42701", format!("column \"{}\" specified more than once", column.name)));
@@ -39,21 +41,17 @@ pub(super) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         constraints: specs,
         sequences,
         generated,
+        user_types,
         if_not_exists: table.if_not_exists,
+        ..CreateTable::default()
     })
 }
 
 fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
     let refuse = |what: &str| Err(SqlError::unsupported(format!("{what} is not supported")));
-    if table.temporary {
-        return refuse("CREATE TEMPORARY TABLE");
-    }
-    if table.query.is_some() {
-        return refuse("CREATE TABLE AS")
-            .map_err(|error: SqlError| error.with_hint("Create the table, then INSERT ... SELECT."));
-    }
+
     if table.like.is_some() || table.clone.is_some() {
-        return refuse("CREATE TABLE ... LIKE");
+        return refuse("LIKE behind a column");
     }
     if table.inherits.is_some() || table.partition_of.is_some() || table.partition_by.is_some() {
         return refuse("declarative partitioning and inheritance")
@@ -90,14 +88,21 @@ pub(super) fn new_column(definition: &ast::ColumnDef) -> Result<NewColumn, SqlEr
         sequence = own;
     }
     column.not_null |= sequence.is_some();
-    Ok(NewColumn { column, constraints, sequence, generated, if_not_exists: false })
+    Ok(NewColumn {
+        column,
+        constraints,
+        sequence,
+        user_type: user_type(&definition.data_type),
+        generated,
+        if_not_exists: false,
+    })
 }
 
 fn column(definition: &ast::ColumnDef) -> Result<Column, SqlError> {
     let mut column = Column {
         id: ColumnId(0),
         name: identifier(&definition.name),
-        sql_type: serial_type(&definition.data_type).map_or_else(|| sql_type(&definition.data_type), Ok)?,
+        sql_type: serial_type(&definition.data_type).map_or_else(|| stored_type(&definition.data_type), Ok)?,
         not_null: false,
         default: None,
         modifier: modifier(&definition.data_type)?,
@@ -174,4 +179,16 @@ pub(crate) fn object_name(name: &ast::ObjectName) -> Result<Name, SqlError> {
         Some([_, schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
         _ => Err(SqlError::new("42601", format!("improper qualified name (too many dotted names): {name}"))),
     }
+}
+
+/// The name of a type that is not built in. Only the catalog knows whether it exists.
+pub(super) fn user_type(data_type: &ast::DataType) -> Option<Name> {
+    let ast::DataType::Custom(name, arguments) = data_type else { return None };
+    let is_unknown = arguments.is_empty() && sql_type(data_type).is_err_and(|error| error.sqlstate == "42704");
+    object_name(name).ok().filter(|_| is_unknown)
+}
+
+/// The type in which a column's values are stored. Enum types are stored as texts.
+pub(super) fn stored_type(data_type: &ast::DataType) -> Result<SqlType, SqlError> {
+    if user_type(data_type).is_some() { Ok(SqlType::Text) } else { sql_type(data_type) }
 }

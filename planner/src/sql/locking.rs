@@ -3,8 +3,12 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
+use meridian_proto::catalog::Table;
 
-use super::ddl::object_name;
+use super::change::{Target, numbered_items};
+use super::ddl::{identifier, object_name};
+use super::parse::parse_query_text;
+use super::returning::factors;
 use super::statement::Name;
 use crate::error::SqlError;
 
@@ -12,9 +16,11 @@ use crate::error::SqlError;
 pub struct LockingQuery {
     /// Query for the client's result.
     pub shown: Arc<ast::Query>,
-    /// Query for the same rows, each followed by the whole row of the table.
-    pub rows: Arc<ast::Query>,
-    pub table: Name,
+    /// The same query without the window.
+    rows: ast::Query,
+    pub targets: Vec<Target>,
+    /// Query for OFFSET and LIMIT of SKIP LOCKED. Skipped rows do not count, so both apply while locking.
+    pub window: Option<Arc<ast::Query>>,
     pub is_shared: bool,
     pub wait: RowWait,
 }
@@ -24,10 +30,7 @@ pub struct LockingQuery {
 pub enum RowWait {
     Wait,
     Fail,
-    /// Skip the rows. `limit` counts only rows that were not skipped.
-    Skip {
-        limit: Option<u64>,
-    },
+    Skip,
 }
 
 pub(super) fn locking_query(mut query: ast::Query) -> Result<LockingQuery, SqlError> {
@@ -42,48 +45,56 @@ pub(super) fn locking_query(mut query: ast::Query) -> Result<LockingQuery, SqlEr
     if has_groups || select.having.is_some() {
         return Err(not_allowed("GROUP BY clause"));
     }
-    let tables: Vec<&ast::TableFactor> = select
-        .from
-        .iter()
-        .flat_map(|from| std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)))
-        .collect();
-    let named = |table: &ast::TableFactor| match table {
-        ast::TableFactor::Table { name, alias, args: None, .. } => {
-            let last = name.0.last().and_then(|part| part.as_ident()).cloned();
-            let shown = alias.as_ref().map(|alias| alias.name.clone()).or(last)?;
-            Some((object_name(name).ok()?, shown))
-        }
-        _ => None,
-    };
-    let of = locks.iter().find_map(|lock| lock.of.as_ref()).map(object_name).transpose()?;
-    let wanted: Vec<(Name, ast::Ident)> = tables
-        .iter()
-        .filter_map(|table| named(table))
-        .filter(|(_, shown)| of.as_ref().is_none_or(|of| super::ddl::identifier(shown) == of.name))
-        .collect();
-    let [(table, alias)] = wanted.as_slice() else {
-        return Err(SqlError::unsupported("FOR UPDATE of several tables is not supported")
-            .with_hint("Name one of them: FOR UPDATE OF table."));
-    };
-    let whole = ast::SelectItemQualifiedWildcardKind::ObjectName(ast::ObjectName::from(vec![alias.clone()]));
-    select.projection.push(ast::SelectItem::QualifiedWildcard(whole, ast::WildcardAdditionalOptions::default()));
+    let named = locks.iter().filter_map(|lock| lock.of.as_ref()).map(object_name).collect::<Result<Vec<_>, _>>()?;
+    let mut targets: Vec<Target> = factors(&select.from).filter_map(|factor| Target::of_factor(factor).ok()).collect();
+    let is_named = |target: &Target, name: &Name| identifier(&target.shown) == name.name;
+    if let Some(name) = named.iter().find(|name| !targets.iter().any(|target| is_named(target, name))) {
+        return Err(SqlError::new(
+            "42P01",
+            format!("relation \"{}\" in FOR UPDATE clause not found in FROM clause", name.name),
+        ));
+    }
+    if named.is_empty() && targets.len() < factors(&select.from).count() {
+        return Err(SqlError::unsupported("FOR UPDATE of subqueries and functions is not supported")
+            .with_hint("Name the tables: FOR UPDATE OF table."));
+    }
+    targets.retain(|target| named.is_empty() || named.iter().any(|name| is_named(target, name)));
     let wait = match locks.iter().find_map(|lock| lock.nonblock.as_ref()) {
         None => RowWait::Wait,
         Some(ast::NonBlock::Nowait) => RowWait::Fail,
-        Some(ast::NonBlock::SkipLocked) => RowWait::Skip { limit: take_limit(&mut query)? },
+        Some(ast::NonBlock::SkipLocked) => RowWait::Skip,
     };
     let is_shared = locks.iter().all(|lock| matches!(lock.lock_type, ast::LockType::Share));
-    Ok(LockingQuery { shown, table: table.clone(), is_shared, wait, rows: Arc::new(query) })
+    let window = if wait == RowWait::Skip { take_window(&mut query)? } else { None };
+    Ok(LockingQuery { shown, targets, window, is_shared, wait, rows: query })
 }
 
-/// Removes LIMIT from a query. Skipped rows do not count, so the limit has to be applied while locking.
-fn take_limit(query: &mut ast::Query) -> Result<Option<u64>, SqlError> {
-    let limit = match query.limit_clause.take() {
-        None => return Ok(None),
-        Some(ast::LimitClause::LimitOffset { limit, offset: None, limit_by }) if limit_by.is_empty() => limit,
-        Some(_) => return Err(SqlError::unsupported("SKIP LOCKED with OFFSET is not supported")),
+impl LockingQuery {
+    /// Query for the client's rows, each followed by the whole rows of these targets.
+    pub(crate) fn rows(&self, locked: &[(&Target, Arc<Table>)]) -> ast::Query {
+        let mut columns = Vec::new();
+        for (target, table) in locked {
+            let names = table.schema.columns.iter().map(|column| ast::Ident::with_quote('"', &column.name));
+            columns.extend(names.map(|name| ast::Expr::CompoundIdentifier(vec![target.shown.clone(), name])));
+        }
+        let mut query = self.rows.clone();
+        if let ast::SetExpr::Select(select) = query.body.as_mut() {
+            select.projection.extend(numbered_items(columns.iter()));
+        }
+        query
+    }
+}
+
+fn take_window(query: &mut ast::Query) -> Result<Option<Arc<ast::Query>>, SqlError> {
+    let (limit, offset) = match query.limit_clause.take() {
+        Some(ast::LimitClause::LimitOffset { limit, offset, .. }) => (limit, offset),
+        _ => (None, None),
     };
-    let number = |limit: ast::Expr| limit.to_string().parse().ok();
-    let unsupported = || SqlError::unsupported("SKIP LOCKED takes a LIMIT that is a number");
-    limit.map(|limit| number(limit).ok_or_else(unsupported)).transpose()
+    let fetch = query.fetch.take().map(|fetch| fetch.quantity.map_or_else(|| "1".to_owned(), |rows| rows.to_string()));
+    let parts = [offset.map(|offset| offset.value.to_string()), limit.map(|limit| limit.to_string()).or(fetch)];
+    if parts == [None, None] {
+        return Ok(None);
+    }
+    let [offset, limit] = parts.map(|part| part.unwrap_or_else(|| "NULL".to_owned()));
+    parse_query_text(&format!("SELECT ({offset})::bigint AS skipped, ({limit})::bigint AS taken")).map(Some)
 }

@@ -17,30 +17,30 @@ use meridian_hyperfunctions::parts::extract;
 use meridian_hyperfunctions::times::{interval_divide, interval_multiply};
 use meridian_proto::SqlType;
 
-use super::arrays;
 use super::catalog_types::CatalogType;
+use super::enums::Enums;
 use super::environment::Environment;
 use super::errors::{external, no_arithmetic};
 use super::functions::called;
 use super::functions::convert::constant;
 use super::functions::untyped::as_double;
-use super::json;
 use super::keys::{is_interval, is_jsonb};
 use super::names::shown;
 use super::numerics::{self, Replaced};
 use super::rewrite::{AFFIRM, IS_DISTINCT, IS_NOT_DISTINCT, NEGATE, parse_quantified};
 use super::types::cast_field;
+use super::{arrays, json};
 use crate::error::SqlError;
 
 /// Plans the type names of casts.
 #[derive(Debug)]
-pub(crate) struct Types;
+pub(crate) struct Types(pub Enums);
 
 impl TypePlanner for Types {
     fn plan_type_field(&self, data_type: &ast::DataType) -> Result<Option<FieldRef>> {
         let field = match CatalogType::of_cast(data_type) {
             Some(catalog_type) => catalog_type.field("cast", true),
-            None => cast_field(data_type).map_err(external)?,
+            None => self.0.cast_field(data_type).map_or_else(|| cast_field(data_type), Ok).map_err(external)?,
         };
         Ok(Some(Arc::new(field)))
     }

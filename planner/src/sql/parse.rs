@@ -12,28 +12,28 @@ use meridian_proto::SqlType;
 use super::alter::alter_table;
 use super::calls::procedure_call;
 use super::catalog_types::CatalogType;
-use super::change;
 use super::copy::parse_copy;
 use super::cursors::{close, declare, fetch};
-use super::ddl::{create_table, identifier, object_name};
+use super::ddl::{identifier, object_name};
+use super::definitions::{alter_object, changes_owner, comment_on, create_type};
 use super::dialect::Postgres;
 use super::hypertable::find_call;
-use super::locking;
-use super::roles;
 use super::savepoints::{create_extension, discard, lock, release, rollback_to, savepoint, unlisten};
-use super::sequences;
 use super::statement::{
-    CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Insert, InsertSource, Isolation, Name,
-    NewObject, Query, SetValue, Statement, TransactionModes,
+    CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Isolation, Name, NewObject, OnCommit, Query,
+    SetValue, Statement, TransactionModes,
 };
-use super::table_change;
 use super::tokens::{Cursor, position_of, slice, split, syntax_error, tokenize};
 use super::types::sql_type;
 use super::vacuum::vacuum;
+use super::{change, create_table, roles, sequences, table_change, writes};
 use crate::error::SqlError;
 
 /// Parses a text with any number of statements.
 pub(crate) fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
+    if let Some(insert) = writes::plain_insert(text) {
+        return Ok(vec![insert]);
+    }
     let pieces = split(tokenize(text)?);
     pieces.iter().map(|tokens| parse_tokens(text, tokens)).collect()
 }
@@ -91,9 +91,8 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     };
     match word.as_str() {
         "select" | "values" | "with" | "table" => query_statement(cursor),
-        "insert" => insert(cursor),
-        "update" => change::update(cursor),
-        "delete" => change::delete(cursor),
+        "insert" | "update" | "delete" | "merge" => writes::parse_write(cursor),
+        "comment" => comment_on(cursor),
         "truncate" => change::truncate(cursor),
         "create" => create(cursor),
         "copy" => {
@@ -107,6 +106,9 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "reassign" => roles::reassign_owned(cursor),
         "drop" if let Some(kind) = dropped(cursor) => drop_objects(cursor, kind),
         "alter" if cursor.is_word_at(1, "table") => alter_table(cursor),
+        "alter" if let Some(kind) = dropped(cursor).filter(|kind| *kind == Dropped::Type || !changes_owner(cursor)) => {
+            alter_object(cursor, kind)
+        }
         "alter" if is_role_at(cursor, 1) || has_owner(cursor) => roles::alter(cursor),
         "call" => call(cursor),
         "savepoint" => savepoint(cursor),
@@ -159,14 +161,12 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
         _ => String::new(),
     };
     match word {
-        "drop" | "alter" | "comment" | "refresh" | "security" => {
-            unsupported(format!("{} {second}", word.to_ascii_uppercase()))
-        }
+        "drop" | "alter" | "refresh" | "security" => unsupported(format!("{} {second}", word.to_ascii_uppercase())),
         "listen" | "notify" => unsupported(word.to_ascii_uppercase()).with_hint("Poll a table instead."),
         "do" => {
             unsupported("DO".to_owned()).with_hint("There is no procedural language. Send the statements themselves.")
         }
-        "merge" | "cluster" | "reindex" | "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
+        "cluster" | "reindex" | "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
         _ => cursor.error(),
     }
 }
@@ -247,24 +247,19 @@ fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         && let Some(into) = &select.into
     {
         let [target] = into.targets.as_slice() else { return Err(cursor.error()) };
-        if into.temporary {
-            return Err(SqlError::unsupported("SELECT INTO TEMPORARY is not supported"));
-        }
-        let name = Name::parse(&target.to_string())?;
+
+        let table = create_table::placed(Name::parse(&target.to_string())?, into.temporary)?;
         let mut query = *query;
         if let ast::SetExpr::Select(select) = query.body.as_mut() {
             select.into = None;
         }
-        return Ok(create_table_as(name, Vec::new(), query, true, false));
+        let (query, on_commit) = (Arc::new(query), OnCommit::default());
+        return Ok(Statement::CreateTableAs(
+            CreateTableAs { table, columns: Vec::new(), query, has_rows: true, on_commit, if_not_exists: false }.into(),
+        ));
     }
-    if matches!(
-        query.body.as_ref(),
-        ast::SetExpr::Insert(_) | ast::SetExpr::Update(_) | ast::SetExpr::Delete(_) | ast::SetExpr::Merge(_)
-    ) {
-        return Err(SqlError::unsupported("WITH before a data-modifying statement is not supported"));
-    }
-    if !query.locks.is_empty() {
-        return Ok(Statement::LockingQuery(locking::locking_query(*query)?.into()));
+    if writes::writes_or_locks(&query) {
+        return writes::with_steps(ast::Statement::Query(query));
     }
     let text = match cursor.rest() {
         [first, .., last] => slice(cursor.text, first, last),
@@ -287,48 +282,6 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::Call(call?.into()))
 }
 
-fn insert(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    let ast::Statement::Insert(insert) = parse_sql(cursor.text, cursor.rest())? else { return Err(cursor.error()) };
-    let ast::TableObject::TableName(name) = &insert.table else { return Err(cursor.error()) };
-    let table = object_name(name)?;
-    let returning = insert.returning.map(|items| change::written_into(name, items)).transpose()?;
-    let columns =
-        insert.columns.iter().map(|name| object_name(name).map(|name| name.name)).collect::<Result<_, _>>()?;
-    let source = match insert.source {
-        None => InsertSource::Defaults,
-        Some(query) => insert_source(query),
-    };
-    let conflict = match insert.on {
-        None => None,
-        Some(ast::OnInsert::OnConflict(conflict)) => {
-            let shown =
-                insert.table_alias.as_ref().map_or_else(|| table.name.clone(), |alias| identifier(&alias.alias));
-            Some(change::on_conflict(conflict, shown)?)
-        }
-        Some(_) => return Err(cursor.error()),
-    };
-    Ok(Statement::Insert(Insert { table, columns, source, conflict, returning }.into()))
-}
-
-/// The rows of an INSERT. Plain VALUES are kept as rows, because they may contain DEFAULT, and because their untyped
-/// literals get the types of the columns.
-fn insert_source(query: Box<ast::Query>) -> InsertSource {
-    let plain =
-        query.with.is_none() && query.order_by.is_none() && query.limit_clause.is_none() && query.fetch.is_none();
-    match *query.body {
-        ast::SetExpr::Values(values) if plain => {
-            let is_default = |expr: &ast::Expr| {
-                matches!(expr, ast::Expr::Identifier(name)
-                    if name.quote_style.is_none() && name.value.eq_ignore_ascii_case("default"))
-            };
-            let cell = |expr: ast::Expr| (!is_default(&expr)).then_some(expr);
-            let rows = values.rows.into_iter().map(|row| row.content.into_iter().map(cell).collect());
-            InsertSource::Values(rows.collect())
-        }
-        _ => InsertSource::Query(query.into()),
-    }
-}
-
 fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let is_table = cursor
         .rest()
@@ -340,6 +293,9 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     if is_role_at(cursor, 1) {
         return roles::create(cursor);
+    }
+    if cursor.is_word_at(1, "type") {
+        return create_type(cursor);
     }
     if !is_table {
         return create_object(cursor);
@@ -353,39 +309,7 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Err(SqlError::unsupported("CREATE TABLE ... WITH (tsdb....) is not supported")
             .with_hint("Create the table, then SELECT create_hypertable(...)."));
     }
-    let (tokens, has_rows) = without_data(cursor.rest());
-    match parse_sql(cursor.text, tokens)? {
-        ast::Statement::CreateTable(table) if table.query.is_some() && !table.temporary => {
-            let columns = table.columns.iter().map(|column| identifier(&column.name)).collect();
-            let query = table.query.map(|query| *query).ok_or_else(|| cursor.error())?;
-            Ok(create_table_as(object_name(&table.name)?, columns, query, has_rows, table.if_not_exists))
-        }
-        ast::Statement::CreateTable(table) => Ok(Statement::CreateTable(create_table(&table)?.into())),
-        _ => Err(cursor.error()),
-    }
-}
-
-/// Removes WITH [NO] DATA from the end. Also returns whether the new table gets rows.
-fn without_data(tokens: &[TokenWithSpan]) -> (&[TokenWithSpan], bool) {
-    let ends = |words: &[&str]| {
-        let tail = tokens.len().checked_sub(words.len()).map(|start| &tokens[start..]);
-        let is_word = |(token, word): (&TokenWithSpan, &&str)| matches!(&token.token, Token::Word(found) if found.value.eq_ignore_ascii_case(word));
-        tail.is_some_and(|tail| tail.iter().zip(words).all(is_word))
-    };
-    if ends(&["with", "no", "data"]) {
-        return (&tokens[..tokens.len() - 3], false);
-    }
-    if ends(&["with", "data"]) { (&tokens[..tokens.len() - 2], true) } else { (tokens, true) }
-}
-
-fn create_table_as(
-    table: Name,
-    columns: Vec<String>,
-    query: ast::Query,
-    has_rows: bool,
-    if_not_exists: bool,
-) -> Statement {
-    Statement::CreateTableAs(CreateTableAs { table, columns, query: Arc::new(query), has_rows, if_not_exists }.into())
+    create_table::parse_create_table(cursor)
 }
 
 fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -393,8 +317,8 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return sequences::create_sequence(cursor);
     }
     let text = cursor.text;
-    let new = |name: &ast::ObjectName, kind, replaces, if_not_exists| {
-        let create = CreateObject { name: object_name(name)?, kind, replaces, if_not_exists };
+    let new = |name, kind, replaces, if_not_exists| {
+        let create = CreateObject { name, kind, replaces, if_not_exists };
         Ok(Statement::CreateObject(create.into()))
     };
     match parse_sql(text, cursor.rest())? {
@@ -402,20 +326,19 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         ast::Statement::CreateView(view) if view.materialized => {
             Err(SqlError::unsupported("CREATE MATERIALIZED VIEW is not supported"))
         }
-        ast::Statement::CreateView(view) if view.temporary => {
-            Err(SqlError::unsupported("CREATE TEMPORARY VIEW is not supported"))
-        }
+
         ast::Statement::CreateView(view) => {
             let columns = view.columns.iter().map(|column| identifier(&column.name)).collect();
             let kind = NewObject::View { query: view.query.to_string(), columns };
-            new(&view.name, kind, view.or_replace, view.if_not_exists)
+            let name = create_table::placed(object_name(&view.name)?, view.temporary)?;
+            new(name, kind, view.or_replace, view.if_not_exists)
         }
         ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
             let name = match &schema_name {
                 ast::SchemaName::Simple(name) | ast::SchemaName::NamedAuthorization(name, _) => name.clone(),
                 ast::SchemaName::UnnamedAuthorization(role) => ast::ObjectName::from(vec![role.clone()]),
             };
-            new(&name, NewObject::Schema, false, if_not_exists)
+            new(object_name(&name)?, NewObject::Schema, false, if_not_exists)
         }
         _ => {
             let what = cursor.rest().get(1).map(|token| token.token.to_string().to_ascii_uppercase());
@@ -688,9 +611,13 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
             cursor.expect_word("as")?;
             let statement = Box::new(parse_tokens(cursor.text, cursor.rest())?);
             match *statement {
-                Statement::Query(_) | Statement::Insert(_) | Statement::Refused(_) => {
-                    Ok(Statement::Prepare { name, types, statement })
-                }
+                Statement::Query(_)
+                | Statement::LockingQuery(_)
+                | Statement::Change(_)
+                | Statement::Merge(_)
+                | Statement::Steps(_)
+                | Statement::Insert(_)
+                | Statement::Refused(_) => Ok(Statement::Prepare { name, types, statement }),
                 _ => Err(cursor.error()),
             }
         }
@@ -787,6 +714,7 @@ mod tests {
     use meridian_pgtypes::copy::{CopyFormat, CopyHeader};
 
     use super::*;
+    use crate::sql::statement::InsertSource;
 
     fn one(sql: &str) -> Statement {
         parse(sql).unwrap().remove(0)
@@ -882,9 +810,7 @@ mod tests {
     #[test]
     fn what_is_not_supported_is_named() {
         let check = |sql: &str, message: &str| assert_eq!(refusal(sql), ("0A000".to_owned(), message.to_owned()));
-        check("MERGE INTO t USING u ON true WHEN MATCHED THEN DELETE", "MERGE is not supported");
         check("CREATE MATERIALIZED VIEW v AS SELECT 1", "CREATE MATERIALIZED VIEW is not supported");
-        check("CREATE TEMP TABLE t (a int)", "CREATE TEMPORARY TABLE is not supported");
         check("ALTER TABLE t DISABLE TRIGGER a", "ALTER TABLE ... DISABLE TRIGGER a is not supported");
         assert_eq!(refusal("CREATE TABLE t (a geometry)").0, "42704");
     }
@@ -894,9 +820,9 @@ mod tests {
         let Statement::Insert(insert) = one("INSERT INTO s.t (a, \"B\") VALUES (1, DEFAULT)") else { panic!() };
         assert_eq!(insert.columns, ["a", "B"]);
         let InsertSource::Values(rows) = &insert.source else { panic!() };
-        assert!(rows[0][0].is_some() && rows[0][1].is_none());
+        assert!(rows.expression(0, 0).unwrap().is_some() && rows.expression(0, 1).unwrap().is_none());
         assert!(matches!(one("INSERT INTO t DEFAULT VALUES"),
-            Statement::Insert(insert) if matches!(insert.source, InsertSource::Defaults)));
+            Statement::Insert(insert) if matches!(&insert.source, InsertSource::Values(rows) if rows.width == 0)));
     }
 
     #[test]

@@ -11,11 +11,10 @@ use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
 use datafusion::common::{DFSchema, ParamValues, Result, ScalarValue, TableReference, plan_err};
 use datafusion::datasource::{ViewTable, provider_as_source};
-use datafusion::execution::SessionState;
-use datafusion::execution::SessionStateDefaults;
 use datafusion::execution::context::QueryPlanner;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::execution::session_state::SessionStateBuilder;
+use datafusion::execution::{SessionState, SessionStateDefaults};
 use datafusion::logical_expr::planner::{ContextProvider, ExprPlanner, RelationPlanner, TypePlanner};
 use datafusion::logical_expr::simplify::SimplifyContext;
 use datafusion::logical_expr::{
@@ -41,20 +40,19 @@ use super::catalog_types::CatalogType;
 use super::comparisons::Comparisons;
 use super::decorrelate::Decorrelate;
 use super::dependencies::IndependentRelations;
+use super::enums::Enums;
 use super::environment::Environment;
 use super::errors::{external, is_field_access};
 use super::floats::Floats;
 use super::from;
-use super::functions::advisory;
 use super::functions::coalesce::coalesce;
 use super::functions::expand_array::expand_array;
 use super::functions::like_escape::like_escape;
 use super::functions::or_empty::or_empty;
-use super::functions::record;
 use super::functions::series::{argument_types, generate_series};
 use super::functions::series_list::series_list;
 use super::functions::session::{self, Clock};
-use super::functions::untyped;
+use super::functions::{advisory, record, untyped};
 use super::gap_filling::{GapFilling, bound_parameters};
 use super::guards::guard_plan;
 use super::holes::{HoleTypes, Opening};
@@ -104,6 +102,10 @@ pub(crate) trait Relations: Send + Sync {
 
     /// The objects by whose names `regclass` and similar types are read and written.
     fn objects(&self) -> Arc<dyn Objects>;
+
+    fn enums(&self) -> Enums {
+        Enums::default()
+    }
 
     /// The type of a hypertable's time column.
     fn time_type(&self, relation: &str) -> Result<SqlType, SqlError>;
@@ -315,6 +317,10 @@ impl<'a> Planning<'a> {
         &self.environment
     }
 
+    pub(crate) fn enums(&self) -> Enums {
+        self.relations.enums()
+    }
+
     fn planner_context(types: &[Option<SqlType>]) -> PlannerContext {
         let field = |(index, sql_type): (usize, &Option<SqlType>)| -> Option<FieldRef> {
             sql_type.as_ref().map(|sql_type| Arc::new(sql_type.field(&format!("${}", index + 1), true)))
@@ -386,6 +392,7 @@ impl<'a> Planning<'a> {
         let rules: Vec<Arc<dyn AnalyzerRule + Send + Sync>> = vec![
             Arc::new(ResolveGroupingFunction::new()),
             Arc::new(Identifiers(Arc::clone(objects))),
+            Arc::new(self.enums()),
             Arc::new(LateralSets),
             Arc::new(Untyped(Arc::clone(&self.environment))),
             Arc::new(Comparisons),
@@ -609,6 +616,7 @@ pub(crate) fn output_columns(plan: &LogicalPlan) -> Result<Vec<OutputColumn>, Sq
         let is_declared = field.metadata().get(SQL_TYPE_KEY).is_some_and(|name| *name == sql_type.to_string());
         let is_numeric = matches!(sql_type, SqlType::Numeric(_));
         let typmod = match Modifier::of_field(field) {
+            Some(Modifier::Enum(_)) => -1,
             Some(modifier) => modifier.typmod(),
             None if is_numeric && !is_declared => -1,
             None => sql_type.typmod(),
@@ -686,7 +694,7 @@ impl ContextProvider for Planning<'_> {
     }
 
     fn get_type_planner(&self) -> Option<Arc<dyn TypePlanner>> {
-        Some(Arc::new(Types))
+        Some(Arc::new(Types(self.enums())))
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {

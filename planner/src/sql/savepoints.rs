@@ -38,17 +38,14 @@ fn named(cursor: &mut Cursor, statement: impl FnOnce(String) -> Statement) -> Re
 
 /// `DISCARD {ALL | PLANS | SEQUENCES | TEMP}`
 pub(super) fn discard(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    let parts = [
-        ("all", None),
-        ("plans", Some("DISCARD PLANS")),
-        ("sequences", Some("DISCARD SEQUENCES")),
-        ("temporary", Some("DISCARD TEMP")),
-        ("temp", Some("DISCARD TEMP")),
-    ];
+    if cursor.eat_word("temporary") || cursor.eat_word("temp") {
+        return cursor.expect_end().map(|()| Statement::DiscardTemporary);
+    }
+    let parts = [("all", None), ("plans", Some("DISCARD PLANS")), ("sequences", Some("DISCARD SEQUENCES"))];
     let found = parts.into_iter().find(|(word, _)| cursor.eat_word(word));
     let Some((_, tag)) = found else { return Err(cursor.error()) };
     cursor.expect_end()?;
-    // Sessions have no plans, sequences or temporary tables of their own that could be discarded.
+    // Sessions have no plans or sequences of their own that could be discarded.
     Ok(tag.map_or(Statement::DiscardAll, |tag| Statement::Nothing { tag }))
 }
 

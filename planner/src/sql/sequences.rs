@@ -10,6 +10,65 @@ use super::statement::{CreateObject, Name, NewObject, Statement};
 use super::tokens::Cursor;
 use crate::error::SqlError;
 
+/// The options of a sequence, as written.
+#[derive(Clone, Debug, Default)]
+pub struct SequenceChange {
+    sql_type: Option<SqlType>,
+    options: Vec<SequenceOptions>,
+    /// OWNED BY a table's column, or by NONE.
+    pub owner: Option<Option<(Name, String)>>,
+    /// RESTART, with or without a value.
+    pub restart: Option<Option<i64>>,
+    /// SEQUENCE NAME of an identity column.
+    pub name: Option<String>,
+}
+
+impl SequenceChange {
+    /// A new sequence, of this type unless the options name another.
+    pub(crate) fn create(&self, sql_type: &SqlType) -> Result<Sequence, SqlError> {
+        with_options(of_type(self.sql_type.as_ref().unwrap_or(sql_type))?, &self.options)
+    }
+
+    /// An existing sequence with these options, at its start or at the value of RESTART.
+    pub(crate) fn alter(&self, was: &Sequence) -> Result<Sequence, SqlError> {
+        let value = |number: i64| ast::Expr::value(ast::Value::Number(number.to_string(), false));
+        let max = self.sql_type.is_none().then(|| value(was.max));
+        let mut options = vec![
+            SequenceOptions::MinValue(Some(value(was.min))),
+            SequenceOptions::MaxValue(max),
+            SequenceOptions::StartWith(value(was.start), true),
+        ];
+        options.extend_from_slice(&self.options);
+        let max = of_type(self.sql_type.as_ref().unwrap_or(&SqlType::Int8))?.max;
+        let sequence = with_options(Sequence { max, ..was.clone() }, &options)?;
+        let next = self.restart.flatten().unwrap_or(sequence.start);
+        if !(sequence.min..=sequence.max).contains(&next) {
+            return Err(SqlError::new("22023", format!("RESTART value ({next}) is outside of the sequence's range")));
+        }
+        Ok(Sequence { next: Some(next), ..sequence })
+    }
+}
+
+/// Reads options up to the end of the cursor.
+pub(super) fn sequence_change(cursor: &mut Cursor) -> Result<SequenceChange, SqlError> {
+    let mut change = SequenceChange::default();
+    while !cursor.is_end() {
+        if cursor.eat_word("as") {
+            change.sql_type = Some(SqlType::parse(&cursor.identifier()?).ok_or_else(|| cursor.error())?);
+        } else if cursor.eat_words(&["owned", "by"]) {
+            change.owner = Some(owner_of(cursor)?);
+        } else if cursor.eat_words(&["sequence", "name"]) {
+            change.name = Some(cursor.qualified()?.1);
+        } else if cursor.eat_word("restart") {
+            let has_value = cursor.eat_word("with") || matches!(cursor.peek(), Some(Token::Number(..) | Token::Minus));
+            change.restart = Some(if has_value { Some(number(&value(cursor)?)?) } else { None });
+        } else {
+            change.options.push(option(cursor)?);
+        }
+    }
+    Ok(change)
+}
+
 /// The integer type of `serial` and its variants; `None` for other types.
 pub(super) fn serial_type(data_type: &DataType) -> Option<SqlType> {
     let DataType::Custom(name, arguments) = data_type else { return None };
@@ -23,7 +82,7 @@ pub(super) fn serial_type(data_type: &DataType) -> Option<SqlType> {
 }
 
 /// A sequence over all positive values of a type.
-pub(super) fn of_type(sql_type: &SqlType) -> Result<Sequence, SqlError> {
+pub(crate) fn of_type(sql_type: &SqlType) -> Result<Sequence, SqlError> {
     let max = match sql_type {
         SqlType::Int2 => i16::MAX.into(),
         SqlType::Int4 => i32::MAX.into(),
@@ -38,25 +97,14 @@ pub(super) fn create_sequence(cursor: &mut Cursor) -> Result<Statement, SqlError
     cursor.skip(2);
     let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
     let (schema, name) = cursor.qualified()?;
-    let mut sequence = Sequence::default();
-    let (mut options, mut owner) = (Vec::new(), None);
-    while !cursor.is_end() {
-        if cursor.eat_word("as") {
-            let sql_type = SqlType::parse(&cursor.identifier()?);
-            sequence = of_type(&sql_type.ok_or_else(|| cursor.error())?)?;
-        } else if cursor.eat_words(&["owned", "by"]) {
-            owner = owner_of(cursor)?;
-        } else {
-            options.push(option(cursor)?);
-        }
-    }
-    let kind = NewObject::Sequence { sequence: with_options(sequence, &options)?, owner };
+    let change = sequence_change(cursor)?;
+    let kind = NewObject::Sequence { sequence: change.create(&SqlType::Int8)?, owner: change.owner.flatten() };
     let create = CreateObject { name: Name { schema, name }, kind, replaces: false, if_not_exists };
     Ok(Statement::CreateObject(create.into()))
 }
 
 /// Parses the owner of a sequence: `table.column`, with or without a schema, or NONE.
-fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, SqlError> {
+pub(super) fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, SqlError> {
     if cursor.eat_word("none") {
         return Ok(None);
     }
@@ -77,12 +125,7 @@ fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, SqlError> {
 
 fn option(cursor: &mut Cursor) -> Result<SequenceOptions, SqlError> {
     let has_no = cursor.eat_word("no");
-    let value = |cursor: &mut Cursor| -> Result<ast::Expr, SqlError> {
-        let sign = if cursor.eat(&Token::Minus) { "-" } else { "" };
-        let Some(Token::Number(number, _)) = cursor.peek().cloned() else { return Err(cursor.error()) };
-        cursor.skip(1);
-        parse_expression(&format!("{sign}{number}"))
-    };
+
     if cursor.eat_word("increment") {
         let by = cursor.eat_word("by");
         return Ok(SequenceOptions::IncrementBy(value(cursor)?, by));
@@ -147,4 +190,11 @@ pub(super) fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) 
 fn number(expr: &ast::Expr) -> Result<i64, SqlError> {
     let text = expr.to_string();
     text.replace(' ', "").parse().map_err(|_| SqlError::new("42601", format!("syntax error at or near \"{text}\"")))
+}
+
+fn value(cursor: &mut Cursor) -> Result<ast::Expr, SqlError> {
+    let sign = if cursor.eat(&Token::Minus) { "-" } else { "" };
+    let Some(Token::Number(number, _)) = cursor.peek().cloned() else { return Err(cursor.error()) };
+    cursor.skip(1);
+    parse_expression(&format!("{sign}{number}"))
 }

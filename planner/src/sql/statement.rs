@@ -13,10 +13,14 @@ use meridian_proto::{ColumnId, SqlType};
 use super::change::Change;
 use super::constraints::ConstraintSpec;
 use super::cut::Cut;
+use super::insert_values::Values;
 use super::locking::LockingQuery;
-use super::roles::RoleStatement;
+use super::returning::Returning;
+use super::roles::{RoleSpec, RoleStatement};
+use super::sequences::SequenceChange;
 use super::table_change::TableChange;
 use super::tokens::{Cursor, tokenize};
+use super::writes::{Merge, Steps};
 use crate::error::SqlError;
 
 /// One statement of a client.
@@ -29,8 +33,14 @@ pub enum Statement {
     Insert(Arc<Insert>),
     /// UPDATE, DELETE.
     Change(Arc<Change>),
+    Merge(Arc<Merge>),
+    /// A statement with parts that write or lock rows, such as `WITH gone AS (DELETE ...)`.
+    Steps(Arc<Steps>),
     Truncate {
         names: Vec<Name>,
+        cascade: bool,
+        /// RESTART IDENTITY
+        restarts: bool,
     },
     CopyFrom(Arc<CopyFrom>),
     CopyTo(Arc<CopyTo>),
@@ -50,6 +60,12 @@ pub enum Statement {
     ChangeTable(Arc<TableChange>),
     CreateObject(Arc<CreateObject>),
     DropObjects(Arc<DropObjects>),
+    AlterObject(Arc<AlterObject>),
+    /// COMMENT ON. An empty text removes the comment.
+    Comment {
+        on: Commented,
+        text: String,
+    },
     /// Roles, owners and privileges.
     Role(Arc<RoleStatement>),
     /// CALL of a procedure, as the query that calls it as a function.
@@ -97,6 +113,7 @@ pub enum Statement {
         name: Option<String>,
     },
     DiscardAll,
+    DiscardTemporary,
     /// A statement that is answered with its tag and has no effect: what it would end or change does not exist here.
     Nothing {
         tag: &'static str,
@@ -156,6 +173,11 @@ impl Query {
         Self { cut: Cut::of(text).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
     }
 
+    /// A query that has no text of its own.
+    pub(crate) fn of_tree(tree: Arc<ast::Query>) -> Self {
+        Self { cut: None, tree: Arc::new(OnceLock::from(tree)) }
+    }
+
     /// A query whose text was not parsed. A query of the same shape must have been parsed before, which proves the
     /// syntax valid.
     pub(crate) fn unread(cut: Cut) -> Self {
@@ -167,8 +189,11 @@ impl Query {
     }
 }
 
+/// The name by which a session calls its own temporary schema.
+pub(crate) const TEMPORARY: &str = "pg_temp";
+
 /// A table's name as written.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Name {
     pub schema: Option<String>,
     pub name: String,
@@ -193,8 +218,9 @@ pub struct Insert {
     pub columns: Vec<String>,
     pub source: InsertSource,
     pub conflict: Option<OnConflict>,
-    /// Query of RETURNING over the written rows.
-    pub returning: Option<Arc<ast::Query>>,
+    pub returning: Option<Returning>,
+    /// OVERRIDING SYSTEM VALUE: identity columns take the given values.
+    pub overrides: bool,
 }
 
 /// The action for rows whose key exists already.
@@ -223,10 +249,8 @@ pub struct ConflictUpdate {
 
 #[derive(Clone, Debug)]
 pub enum InsertSource {
-    /// One row with the defaults of all columns.
-    Defaults,
-    /// Rows of expressions; `None` is the keyword DEFAULT.
-    Values(Vec<Vec<Option<ast::Expr>>>),
+    /// VALUES, or DEFAULT VALUES as one row without cells.
+    Values(Values),
     Query(Arc<ast::Query>),
 }
 
@@ -253,10 +277,11 @@ pub struct CreateTableAs {
     pub columns: Vec<String>,
     pub query: Arc<ast::Query>,
     pub has_rows: bool,
+    pub on_commit: OnCommit,
     pub if_not_exists: bool,
 }
 
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub struct CreateTable {
     pub table: Name,
     pub columns: Vec<Column>,
@@ -264,7 +289,65 @@ pub struct CreateTable {
     /// Sequences of the columns, with the ids that the columns will get.
     pub sequences: Vec<(ColumnId, Sequence)>,
     pub generated: Vec<Generated>,
+    /// Names of the types that are not built in, by the position of their column.
+    pub user_types: Vec<(usize, Name)>,
+    /// The table whose columns come first.
+    pub like: Option<Like>,
+    pub on_commit: OnCommit,
     pub if_not_exists: bool,
+}
+
+/// What each commit does to a temporary table.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum OnCommit {
+    #[default]
+    PreserveRows,
+    DeleteRows,
+    Drop,
+}
+
+/// `LIKE table INCLUDING ...`
+#[derive(Clone, Debug)]
+pub struct Like {
+    pub table: Name,
+    /// Options such as `defaults` or `all` in their order, each with whether it is included.
+    pub options: Vec<(String, bool)>,
+}
+
+impl Like {
+    pub(crate) fn includes(&self, what: &str) -> bool {
+        self.options.iter().rev().find(|(option, _)| option == what || option == "all").is_some_and(|(_, is_on)| *is_on)
+    }
+}
+
+/// ALTER VIEW, SEQUENCE, TYPE or INDEX.
+#[derive(Clone, Debug)]
+pub struct AlterObject {
+    pub kind: Dropped,
+    pub name: Name,
+    pub if_exists: bool,
+    pub change: ObjectChange,
+}
+
+#[derive(Clone, Debug)]
+pub enum ObjectChange {
+    Rename(String),
+    Own(RoleSpec),
+    Sequence(SequenceChange),
+    AddLabel {
+        label: String,
+        if_not_exists: bool,
+        /// The neighbour, and whether the new label comes after it.
+        beside: Option<(String, bool)>,
+    },
+}
+
+#[derive(Clone, Debug)]
+pub enum Commented {
+    Table(Name),
+    Object(Dropped, Name),
+    Column(Name, String),
+    Constraint(Name, String),
 }
 
 /// CREATE VIEW, SEQUENCE or SCHEMA.
@@ -288,6 +371,7 @@ pub enum NewObject {
         owner: Option<(Name, String)>,
     },
     Schema,
+    Enum(Vec<String>),
 }
 
 /// DROP VIEW, SEQUENCE, SCHEMA or INDEX.
@@ -305,6 +389,7 @@ pub enum Dropped {
     Sequence,
     Schema,
     Index,
+    Type,
 }
 
 impl Dropped {
@@ -316,12 +401,13 @@ impl Dropped {
             Self::Sequence => "sequence",
             Self::Schema => "schema",
             Self::Index => "index",
+            Self::Type => "type",
         }
     }
 
     #[must_use]
     pub fn parse(word: &str) -> Option<Self> {
-        [Self::View, Self::Sequence, Self::Schema, Self::Index].into_iter().find(|kind| kind.word() == word)
+        [Self::View, Self::Sequence, Self::Schema, Self::Index, Self::Type].into_iter().find(|kind| kind.word() == word)
     }
 }
 

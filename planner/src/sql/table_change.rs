@@ -1,6 +1,7 @@
 //! Parses ALTER TABLE and CREATE INDEX to actions on one table.
 
 use datafusion::sql::sqlparser::ast::{self, AlterColumnOperation, AlterTableOperation};
+use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::SqlType;
 use meridian_proto::constraint::{GeneratedKind, Key};
 use meridian_proto::modifier::Modifier;
@@ -8,10 +9,12 @@ use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 
 use super::constraints::{self, ConstraintSpec, SpecKind, plain_column, plain_columns};
-use super::ddl::{identifier, new_column, object_name};
+use super::ddl::{identifier, new_column, object_name, stored_type, user_type};
 use super::roles::RoleSpec;
+use super::sequences::{SequenceChange, sequence_change};
 use super::statement::Name;
-use super::types::{modifier, sql_type};
+use super::tokens::Cursor;
+use super::types::modifier;
 use crate::error::SqlError;
 
 #[derive(Clone, Debug)]
@@ -29,6 +32,7 @@ pub enum TableAction {
     DropColumn {
         name: String,
         if_exists: bool,
+        cascade: bool,
     },
     RenameColumn {
         from: String,
@@ -49,16 +53,21 @@ pub enum TableAction {
         column: String,
         default: Option<String>,
     },
-    SetType {
+    SetType(NewType),
+    SetSchema {
+        to: String,
+    },
+    /// ADD GENERATED ... AS IDENTITY
+    AddIdentity {
         column: String,
-        sql_type: SqlType,
-        modifier: Option<Modifier>,
-        using: Option<String>,
+        is_always: bool,
+        sequence: SequenceChange,
     },
     AddConstraint(ConstraintSpec),
     DropConstraint {
         name: String,
         if_exists: bool,
+        cascade: bool,
     },
     Own {
         owner: RoleSpec,
@@ -71,11 +80,22 @@ pub enum TableAction {
 }
 
 #[derive(Clone, Debug)]
+pub struct NewType {
+    pub column: String,
+    pub sql_type: SqlType,
+    pub modifier: Option<Modifier>,
+    pub user_type: Option<Name>,
+    pub using: Option<String>,
+}
+
+#[derive(Clone, Debug)]
 pub struct NewColumn {
     pub column: Column,
     pub constraints: Vec<ConstraintSpec>,
     pub sequence: Option<Sequence>,
     pub generated: Option<GeneratedKind>,
+    /// Name of the type, unless it is built in.
+    pub user_type: Option<Name>,
     pub if_not_exists: bool,
 }
 
@@ -87,6 +107,27 @@ pub(super) fn alter_table(alter: ast::AlterTable) -> Result<TableChange, SqlErro
     Ok(TableChange { table: object_name(&alter.name)?, if_exists: alter.if_exists, actions, tag: "ALTER TABLE" })
 }
 
+/// Reads the only action of an ALTER TABLE, if it is one that sqlparser does not know in all its forms.
+pub(super) fn single_action(cursor: &mut Cursor) -> Result<Option<TableAction>, SqlError> {
+    if cursor.eat_words(&["set", "schema"]) {
+        return Ok(Some(TableAction::SetSchema { to: cursor.identifier()? }));
+    }
+    let words = 1 + usize::from(cursor.is_word_at(1, "column"));
+    if !(cursor.is_word("alter") && cursor.is_word_at(words + 1, "add") && cursor.is_word_at(words + 2, "generated")) {
+        return Ok(None);
+    }
+    cursor.skip(words);
+    let column = cursor.identifier()?;
+    cursor.skip(2);
+    let is_always = cursor.eat_word("always");
+    if !((is_always || cursor.eat_words(&["by", "default"])) && cursor.eat_words(&["as", "identity"])) {
+        return Err(cursor.error());
+    }
+    let options = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
+    let sequence = sequence_change(&mut Cursor::new(cursor.text, options))?;
+    Ok(Some(TableAction::AddIdentity { column, is_always, sequence }))
+}
+
 fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> {
     Ok(match operation {
         AlterTableOperation::AddColumn { column_def, if_not_exists, .. } => {
@@ -94,8 +135,12 @@ fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> 
             column.if_not_exists = if_not_exists;
             vec![TableAction::AddColumn(Box::new(column))]
         }
-        AlterTableOperation::DropColumn { column_names, if_exists, .. } => {
-            column_names.iter().map(|name| TableAction::DropColumn { name: identifier(name), if_exists }).collect()
+        AlterTableOperation::DropColumn { column_names, if_exists, drop_behavior, .. } => {
+            let cascade = drop_behavior == Some(ast::DropBehavior::Cascade);
+            column_names
+                .iter()
+                .map(|name| TableAction::DropColumn { name: identifier(name), if_exists, cascade })
+                .collect()
         }
         AlterTableOperation::RenameColumn { old_column_name, new_column_name } => {
             vec![TableAction::RenameColumn { from: identifier(&old_column_name), to: identifier(&new_column_name) }]
@@ -111,10 +156,11 @@ fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> 
         AlterTableOperation::AddConstraint { constraint, .. } => {
             vec![TableAction::AddConstraint(constraints::of_table(&constraint)?)]
         }
-        AlterTableOperation::DropConstraint { name, if_exists, .. } => {
-            vec![TableAction::DropConstraint { name: identifier(&name), if_exists }]
+        AlterTableOperation::DropConstraint { name, if_exists, drop_behavior } => {
+            let cascade = drop_behavior == Some(ast::DropBehavior::Cascade);
+            vec![TableAction::DropConstraint { name: identifier(&name), if_exists, cascade }]
         }
-        // Tables have no owners yet, and constraints are always valid. So both have no effect.
+
         AlterTableOperation::OwnerTo { new_owner } => vec![TableAction::Own {
             owner: match new_owner {
                 ast::Owner::Ident(name) => RoleSpec::Name(identifier(&name)),
@@ -136,14 +182,15 @@ fn column_action(column: String, operation: AlterColumnOperation) -> Result<Tabl
             TableAction::SetDefault { column, default: Some(value.to_string()) }
         }
         AlterColumnOperation::DropDefault => TableAction::SetDefault { column, default: None },
-        AlterColumnOperation::SetDataType { data_type, using, .. } => TableAction::SetType {
+        AlterColumnOperation::SetDataType { data_type, using, .. } => TableAction::SetType(NewType {
             column,
-            sql_type: sql_type(&data_type)?,
+            sql_type: stored_type(&data_type)?,
             modifier: modifier(&data_type)?,
+            user_type: user_type(&data_type),
             using: using.map(|using| using.to_string()),
-        },
+        }),
         AlterColumnOperation::AddGenerated { .. } => {
-            return Err(SqlError::unsupported("ALTER COLUMN ... ADD GENERATED is not supported"));
+            return Err(SqlError::unsupported("ALTER COLUMN ... ADD GENERATED among other actions is not supported"));
         }
     })
 }

@@ -414,6 +414,8 @@ impl From<Noun> for wire::Noun {
             Noun::Object(object) => Wire::Object(object.into()),
             Noun::Role(role) => Wire::Role(role.into()),
             Noun::Access(access) => Wire::Access(access.into()),
+            Noun::Workspace(workspace) => Wire::Workspace(workspace.into()),
+            Noun::Comment(comment) => Wire::Comment(comment.into()),
             Noun::Job(job) => Wire::Job(job.into()),
         };
         Self { noun: Some(noun) }
@@ -434,6 +436,8 @@ impl TryFrom<wire::Noun> for Noun {
             Wire::Object(object) => Self::Object(object.try_into()?),
             Wire::Role(role) => Self::Role(role.try_into()?),
             Wire::Access(access) => Self::Access(access.try_into()?),
+            Wire::Workspace(workspace) => Self::Workspace(workspace.try_into()?),
+            Wire::Comment(comment) => Self::Comment(comment.try_into()?),
             Wire::Job(job) => Self::Job(job.try_into()?),
         })
     }
@@ -451,6 +455,10 @@ impl From<NounKey> for wire::NounKey {
             NounKey::Object(oid) => Wire::Object(oid),
             NounKey::Role(role) => Wire::Role(role.0),
             NounKey::Access(object) => Wire::Access(object),
+            NounKey::Workspace(oid) => Wire::Workspace(oid),
+            NounKey::Comment(object, column) => {
+                Wire::Comment(wire::Comment { object, column: column.0.into(), text: String::new() })
+            }
             NounKey::Job(job) => Wire::Job(job.0),
         };
         Self { key: Some(key) }
@@ -470,6 +478,8 @@ impl TryFrom<wire::NounKey> for NounKey {
             Wire::Setting(name) => Self::Setting(name),
             Wire::Role(role) => Self::Role(RoleId(role)),
             Wire::Access(object) => Self::Access(object),
+            Wire::Workspace(oid) => Self::Workspace(oid),
+            Wire::Comment(key) => Self::Comment(key.object, ColumnId(narrow(key.column, "column id")?)),
             Wire::Job(job) => Self::Job(JobId(job)),
             Wire::Object(oid) => Self::Object(oid),
         })

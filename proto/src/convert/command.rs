@@ -232,6 +232,10 @@ impl From<Command> for wire::Command {
             Command::ChangeAccess { object, change } => Wire::ChangeAccess(change_access(object, change)),
             Command::AllocateProducer => Wire::AllocateProducer(wire::AllocateProducer {}),
             Command::ExtendOracle { upto } => Wire::ExtendOracle(wire::ExtendOracle { upto: upto.0 }),
+            Command::OpenWorkspace { node } => Wire::OpenWorkspace(node.0),
+            Command::Workspace { oid, step } => Wire::Workspace(wire::WorkspaceStep { oid, step: Some(step.into()) }),
+            Command::AllocateOids { count } => Wire::AllocateOids(count),
+            Command::SetComment(comment) => Wire::SetComment(comment.into()),
             Command::AllocateJob => Wire::AllocateJob(wire::AllocateJob {}),
             Command::CreateJob(job) => Wire::CreateJob((*job).into()),
             Command::AlterJob(alter) => Wire::AlterJob((*alter).into()),
@@ -312,6 +316,12 @@ impl TryFrom<wire::Command> for Command {
             }
             Wire::AllocateProducer(_) => Self::AllocateProducer,
             Wire::ExtendOracle(extend) => Self::ExtendOracle { upto: Ts(extend.upto) },
+            Wire::OpenWorkspace(node) => Self::OpenWorkspace { node: NodeId(node) },
+            Wire::Workspace(step) => {
+                Self::Workspace { oid: step.oid, step: required(step.step, "step of a workspace")?.try_into()? }
+            }
+            Wire::AllocateOids(count) => Self::AllocateOids { count },
+            Wire::SetComment(comment) => Self::SetComment(comment.try_into()?),
             Wire::AllocateJob(_) => Self::AllocateJob,
             Wire::CreateJob(job) => Self::CreateJob(Box::new(job.try_into()?)),
             Wire::AlterJob(alter) => Self::AlterJob(Box::new(alter.try_into()?)),
@@ -349,6 +359,7 @@ impl From<Reply> for wire::Reply {
             Reply::Sequence(SequenceRange { first, count, increment }) => {
                 Wire::Sequence(wire::SequenceReply { first, count, increment })
             }
+            Reply::Oid(oid) => Wire::Oid(oid),
             Reply::Job(id) => Wire::Job(id.0),
             Reply::Batch(replies) => Wire::Batch(wire::ReplyBatch { replies: into_all(replies) }),
         };
@@ -374,6 +385,7 @@ impl TryFrom<wire::Reply> for Reply {
             Wire::Sequence(wire::SequenceReply { first, count, increment }) => {
                 Self::Sequence(SequenceRange { first, count, increment })
             }
+            Wire::Oid(oid) => Self::Oid(oid),
             Wire::Job(id) => Self::Job(JobId(id)),
             Wire::Batch(batch) => Self::Batch(convert_all(batch.replies)?),
         })

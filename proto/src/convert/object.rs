@@ -2,7 +2,7 @@
 
 use super::{ConvertError, error, narrow, required};
 use crate::ids::{ColumnId, TableId};
-use crate::object::{Object, ObjectKind, Sequence, View};
+use crate::object::{Comment, Object, ObjectKind, Sequence, View};
 use crate::types::SqlType;
 use crate::wire;
 
@@ -13,6 +13,7 @@ impl From<Object> for wire::Object {
             ObjectKind::Sequence(sequence) => Wire::Sequence(sequence.into()),
             ObjectKind::View(view) => Wire::View(view.into()),
             ObjectKind::Schema => Wire::Schema(wire::Done {}),
+            ObjectKind::Enum(labels) => Wire::Labels(wire::EnumLabels { labels }),
         };
         Self { oid: object.oid, namespace: object.namespace, name: object.name, kind: Some(kind) }
     }
@@ -27,6 +28,7 @@ impl TryFrom<wire::Object> for Object {
             Wire::Sequence(sequence) => ObjectKind::Sequence(sequence.try_into()?),
             Wire::View(view) => ObjectKind::View(view.try_into()?),
             Wire::Schema(_) => ObjectKind::Schema,
+            Wire::Labels(labels) => ObjectKind::Enum(labels.labels),
         };
         Ok(Self { oid: wire.oid, namespace: wire.namespace, name: wire.name, kind })
     }
@@ -90,5 +92,19 @@ impl TryFrom<wire::Sequence> for Sequence {
             cycles: wire.cycles,
             owner: owner.transpose()?,
         })
+    }
+}
+
+impl From<Comment> for wire::Comment {
+    fn from(comment: Comment) -> Self {
+        Self { object: comment.object, column: comment.column.0.into(), text: comment.text }
+    }
+}
+
+impl TryFrom<wire::Comment> for Comment {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Comment) -> Result<Self, ConvertError> {
+        Ok(Self { object: wire.object, column: ColumnId(narrow(wire.column, "column id")?), text: wire.text })
     }
 }

@@ -76,6 +76,7 @@ impl Transaction {
         for (chunk, part) in parts {
             let rows = part.come.unwrap_or_else(|| nothing.clone());
             if is_one_phase {
+                self.confirm_old_locks().await?;
                 let piece = self.core.only(chunk);
                 let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
                 request.deleted = part.gone;

@@ -8,7 +8,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::future::join_all;
 use meridian_proto::catalog::Table;
-use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, TransactionId, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -46,7 +46,8 @@ pub enum LockWait {
 /// Chunks and nodes at which the transaction holds locks.
 #[derive(Debug, Default)]
 pub(super) struct Held {
-    chunks: BTreeMap<ChunkId, Instant>,
+    /// Time of the last grant in each chunk, and the catalog version then.
+    chunks: BTreeMap<ChunkId, (Instant, CatalogVersion)>,
     nodes: BTreeSet<NodeId>,
 }
 
@@ -67,15 +68,10 @@ impl Transaction {
     /// # Errors
     /// `Conflict`: a row of `unchanged` was changed since the snapshot, or the chunk's node has restarted. 55P03 and
     /// 40P01 as in PostgreSQL.
-    pub async fn lock(
-        &mut self,
-        chunk: ChunkId,
-        lock: Lock,
-        snapshot: meridian_proto::Ts,
-        wait: LockWait,
-    ) -> Result<bool, Refusal> {
+    pub async fn lock(&mut self, chunk: ChunkId, lock: Lock, snapshot: Ts, wait: LockWait) -> Result<bool, Refusal> {
         self.check_failed()?;
         let started = Instant::now();
+        let is_empty = lock.exclusive.is_empty() && lock.shared.is_empty() && lock.unchanged.is_none();
         let request = wire::LockRequest {
             wire_version: WIRE_VERSION,
             catalog_version: 0,
@@ -84,12 +80,14 @@ impl Transaction {
             exclusive: packed(&lock.exclusive),
             shared: packed(&lock.shared),
             all: lock.unchanged.as_ref().is_some_and(|rows| rows.all),
-            has_locks: self.held.chunks.contains_key(&chunk),
+            has_locks: self.has_locks_beside(chunk),
             wait_ms: 0,
             rows: lock.unchanged,
             snapshot: snapshot.0,
         };
         self.inner.open.note_locks(self.id.sequence.0, chunk);
+        // A request that fails or is canceled may have taken its locks all the same.
+        self.held.nodes.extend(self.inner.cluster.catalog.current().chunk(chunk).map(|chunk| chunk.primary));
         loop {
             let left = match wait {
                 LockWait::No => Duration::ZERO,
@@ -98,13 +96,19 @@ impl Transaction {
             };
             let request = wire::LockRequest { wait_ms: left.as_millis() as u32, ..request.clone() };
             let asked = self.inner.ask_for_lock(chunk, request);
-            let (response, node) = tokio::select! {
-                response = asked => response?,
+            let answer = tokio::select! {
+                response = asked => response,
                 () = self.inner.deadlock(self.id) => return Err(refused("40P01", "deadlock detected")),
             };
+            if let Err(lost @ Refusal::Aborted(_)) = &answer {
+                self.failed = Some(lost.clone());
+            }
+            let (response, node) = answer?;
             self.held.nodes.insert(node);
             if response.is_locked {
-                self.held.chunks.insert(chunk, Instant::now());
+                if !is_empty {
+                    self.held.chunks.insert(chunk, (Instant::now(), self.inner.cluster.catalog.current().version()));
+                }
                 return Ok(true);
             }
             match wait {
@@ -117,31 +121,54 @@ impl Transaction {
         }
     }
 
-    /// Locks a whole chunk as soon as it has no undecided deletions.
-    pub async fn lock_all(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
-        let mut pause = super::RETRY_PAUSE_MIN;
-        let deadline = Instant::now() + WRITE_TIMEOUT;
-        loop {
-            let rows = wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
-            let lock = Lock { unchanged: Some(rows), ..Lock::default() };
-            // No snapshot is newer than this one, so no committed change counts as a conflict.
-            match self.lock(chunk, lock, meridian_proto::Ts(u64::MAX), wait).await {
-                Err(Refusal::Conflict(_)) if Instant::now() < deadline => tokio::time::sleep(pause).await,
-                locked => return locked.map(drop),
-            }
-            pause = (pause * 2).min(super::RETRY_PAUSE_MAX);
+    /// Whether the chunk's node has granted the transaction a lock.
+    fn has_locks_beside(&self, chunk: ChunkId) -> bool {
+        let view = self.inner.cluster.catalog.current();
+        let node = |chunk: ChunkId| view.chunk(chunk).map(|chunk| chunk.primary);
+        self.held.chunks.keys().any(|held| node(*held) == node(chunk))
+    }
+
+    /// Whether the transaction has locks or staged rows in the chunk.
+    #[must_use]
+    pub fn has_used(&self, chunk: ChunkId) -> bool {
+        self.held.chunks.contains_key(&chunk) || self.core.participants().any(|participant| participant == chunk)
+    }
+
+    /// Waits until no other transaction has locked the whole chunk. Nothing is locked.
+    pub async fn wait_for_chunk(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
+        self.lock(chunk, Lock::default(), Ts(0), wait).await.map(drop)
+    }
+
+    /// Locks a whole chunk, and waits for the transactions that have staged rows in it.
+    ///
+    /// # Errors
+    /// `Conflict` if a row was deleted or changed after `unchanged_since`.
+    pub async fn lock_all(
+        &mut self,
+        chunk: ChunkId,
+        unchanged_since: Option<Ts>,
+        wait: LockWait,
+    ) -> Result<(), Refusal> {
+        let rows = wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
+        let lock = Lock { unchanged: Some(rows), ..Lock::default() };
+        self.lock(chunk, lock, unchanged_since.unwrap_or(Ts(u64::MAX)), wait).await.map(drop)
+    }
+
+    /// Checks the locks before a decision.
+    pub(super) async fn confirm_locks(&self) -> Result<(), Refusal> {
+        match self.core.end() {
+            End::Decide(_) => self.confirm_old_locks().await,
+            End::Nothing | End::Committed(_) => Ok(()),
         }
     }
 
-    /// Checks that locks in chunks without a stage still exist. A node that restarted has lost them, and others may
-    /// have changed the rows that the transaction relies on.
-    pub(super) async fn confirm_locks(&self) -> Result<(), Refusal> {
-        let staged = match self.core.end() {
-            End::Decide(decide) => decide.participants,
-            End::Nothing | End::Committed(_) => return Ok(()),
-        };
-        let is_old = |since: &Instant| since.elapsed() >= CONFIRM_AFTER;
-        let due = self.held.chunks.iter().filter(|(chunk, since)| is_old(since) && !staged.contains(chunk));
+    /// Checks that the locks still exist. A node that restarted has lost them, and others may have changed the rows
+    /// that the transaction relies on (R21).
+    pub(super) async fn confirm_old_locks(&self) -> Result<(), Refusal> {
+        let view = self.inner.cluster.catalog.current();
+        // Every restart changes the catalog.
+        let is_old = |(since, version): &(Instant, _)| since.elapsed() >= CONFIRM_AFTER || *version != view.version();
+        let due = self.held.chunks.iter().filter(|(chunk, granted)| is_old(granted) && view.chunk(**chunk).is_some());
         let asked = due.map(|(chunk, _)| {
             let request = wire::LockRequest {
                 wire_version: WIRE_VERSION,
@@ -216,20 +243,21 @@ fn is_victim(edges: &BTreeMap<TransactionId, BTreeSet<TransactionId>>, own: Tran
         && ahead.iter().filter(|other| reach(**other).contains(&own)).all(|other| age(other) <= age(&own))
 }
 
-/// Releases the locks. A node that does not get the message releases them when the gateway's renewals stop.
+/// Releases the locks in the background.
 pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<Held>) {
-    let Some(Held { nodes, .. }) = held.filter(|held| !held.nodes.is_empty()) else { return };
+    let Some(held) = held.filter(|held| !held.nodes.is_empty()) else { return };
     let Ok(runtime) = tokio::runtime::Handle::try_current() else { return };
     let inner = Arc::clone(inner);
-    runtime.spawn(async move {
-        let deadline = Instant::now() + WRITE_TIMEOUT;
-        let told = nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
-        for answer in join_all(told).await {
-            if let Err(error) = answer {
-                debug!(transaction = %id, error = %error.refusal, "locks not given back");
-            }
-        }
-    });
+    runtime.spawn(async move { unlock_now(&inner, id, held).await });
+}
+
+/// Releases the locks. A node that does not get the message releases them when the gateway's renewals stop.
+pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: Held) {
+    let deadline = Instant::now() + super::UNLOCK_AFTER;
+    let told = held.nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
+    for error in join_all(told).await.into_iter().filter_map(Result::err) {
+        debug!(transaction = %id, error = %error.refusal, "locks not released");
+    }
 }
 
 /// Locks for rows that must be unchanged since they were read.

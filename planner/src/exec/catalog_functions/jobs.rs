@@ -53,7 +53,7 @@ impl StatementCatalog {
 
     /// The owner of a job, which is the owner of its hypertable.
     pub(super) fn owner_of_job(&self, job: &Job) -> (RoleId, String) {
-        let own = self.overlay.created.iter().any(|pending| pending.table.id == job.table);
+        let own = self.overlay.created.contains(&job.table);
         let owner = if own { self.actor.role } else { self.view.access(job.table.0).owner };
         (owner, role_name(&self.view, owner).unwrap_or_default())
     }

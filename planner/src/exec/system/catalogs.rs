@@ -2,12 +2,13 @@
 
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass};
+use meridian_proto::workspace::workspace_of;
 
 use super::fixed::functions;
 use super::relations::{ColumnRow, RelationKind, RelationRow, SCHEMAS, built_in, of_statement, schema_oid, schemas};
 use super::types::type_row;
 use super::values::Named;
-use super::{constraints, roles, sequences};
+use super::{comments, constraints, enums, roles, sequences};
 use crate::exec::access::access_list;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::exec::information::TIMESCALEDB_INFORMATION;
@@ -48,7 +49,9 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Option<Vec<Nam
         "pg_namespace" => schemas(catalog).iter().map(|schema| namespace(catalog, schema)).collect(),
         "pg_database" => vec![database(catalog)],
         "pg_extension" => vec![extension()],
-        "pg_description" => vec![comment()],
+        "pg_description" => std::iter::once(comment()).chain(comments::rows(catalog)).collect(),
+        "pg_type" => enums::types(catalog),
+        "pg_enum" => enums::labels(catalog),
         "pg_depend" => members(catalog).into_iter().chain(sequences::owners(catalog)).collect(),
         _ => {
             return constraints::rows(catalog, relation)
@@ -72,7 +75,7 @@ fn class(relation: &RelationRow) -> Named {
         ("relowner", relation.owner.0.into()),
         ("relacl", relation.access.clone().into()),
         ("reltuples", ROW_ESTIMATE_UNKNOWN.into()),
-        ("relpersistence", "p".into()),
+        ("relpersistence", if workspace_of(&relation.schema).is_some() { "t" } else { "p" }.into()),
         ("relkind", kind.into()),
         ("relnatts", (relation.columns.len() as i64).into()),
         ("relispopulated", true.into()),

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::RoleId;
+use meridian_proto::workspace::workspace_of;
 
 use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts, Time};
 use super::call::Parameter::{Flag, Number, Object, Text};
@@ -17,7 +18,7 @@ use super::relations::schemas as all_schemas;
 use super::types::{type_name, type_row};
 use super::values::Value;
 use super::views::view_query;
-use super::{constraints, roles, sequences, signals};
+use super::{comments, constraints, enums, roles, sequences, signals};
 use crate::error::SqlError;
 use crate::exec::access::role_name;
 use crate::exec::catalog::StatementCatalog;
@@ -112,11 +113,15 @@ static FUNCTIONS: &[Function] = &[
     }),
     absent("pg_get_functiondef", &[Number]),
     absent("pg_get_function_sqlbody", &[Number]),
-    absent("col_description", &[Number, Number]),
+    strict("col_description", &[Number, Number], 2, GivesText, |context, arguments| {
+        let place = arguments.oid(0).zip(arguments.number(1));
+        Ok(place.and_then(|(oid, column)| comments::text(&context.objects.catalog, oid, column)).into())
+    }),
     absent("shobj_description", &[Number, Text]),
-    strict("obj_description", &[Number, Text], 1, GivesText, |_, arguments| {
+    strict("obj_description", &[Number, Text], 1, GivesText, |context, arguments| {
         let is_extension = arguments.oid(0) == Some(EXTENSION_OID);
-        Ok(is_extension.then_some(EXTENSION_ABOUT).into())
+        let own = || comments::text(&context.objects.catalog, arguments.oid(0)?, 0);
+        Ok(is_extension.then_some(EXTENSION_ABOUT).or_else(own).into())
     }),
     strict("pg_get_function_arguments", &[Number], 1, GivesText, function_arguments),
     strict("pg_get_function_identity_arguments", &[Number], 1, GivesText, function_arguments),
@@ -131,7 +136,10 @@ static FUNCTIONS: &[Function] = &[
         let relation = arguments.oid(0).and_then(|oid| context.objects.relation(oid));
         Ok(relation.map(|relation| context.objects.is_visible(relation)).into())
     }),
-    visible("pg_type_is_visible", |_, arguments| Ok(arguments.oid(0).and_then(type_row).map(|_| true).into())),
+    visible("pg_type_is_visible", |context, arguments| {
+        let own = || enums::is_visible(&context.objects.catalog, arguments.oid(0)?);
+        Ok(arguments.oid(0).and_then(type_row).map(|_| true).or_else(own).into())
+    }),
     visible("pg_function_is_visible", |_, arguments| {
         Ok(arguments.oid(0).and_then(function_by_oid).map(|_| true).into())
     }),
@@ -184,7 +192,9 @@ static FUNCTIONS: &[Function] = &[
         Ok(items.filter_map(|item| roles::explode(&context.objects.catalog, item)).flatten().collect::<Vec<_>>().into())
     }),
     strict("acldefault", &[Text, Number], 2, Texts, default_privileges),
-    strict("pg_my_temp_schema", &[], 0, Of(CatalogType::Oid), |_, _| Ok(0.into())),
+    strict("pg_my_temp_schema", &[], 0, Of(CatalogType::Oid), |context, _| {
+        Ok(context.objects.catalog.overlay.temporary.as_deref().and_then(workspace_of).unwrap_or(0).into())
+    }),
     strict("pg_is_other_temp_schema", &[Number], 1, GivesFlag, |_, _| Ok(false.into())),
     // There are only PostgreSQL's built-in tablespaces, which have no location.
     strict("pg_tablespace_location", &[Number], 1, GivesText, |_, _| Ok("".into())),
@@ -259,13 +269,15 @@ fn default_privileges(context: &Context, arguments: &Arguments) -> Result<Value,
     Ok(items.map(|(to, privileges)| format!("{to}={privileges}/{role}")).collect::<Vec<_>>().into())
 }
 
-fn format_type(_context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+fn format_type(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
     let Some(oid) = arguments.number(0) else { return Ok(Value::Null) };
     if oid == 0 {
         return Ok("-".into());
     }
     let typmod = arguments.number(1).and_then(|typmod| i32::try_from(typmod).ok());
-    let name = u32::try_from(oid).ok().and_then(|oid| type_name(oid, typmod));
+    let name = u32::try_from(oid)
+        .ok()
+        .and_then(|oid| type_name(oid, typmod).or_else(|| enums::name_of(&context.objects.catalog, oid)));
     Ok(name.unwrap_or_else(|| "???".to_owned()).into())
 }
 

@@ -5,12 +5,13 @@ use std::sync::OnceLock;
 use meridian_proto::RoleId;
 
 use super::definitions::PG_CATALOG;
+use super::enums;
 use super::fixed::{FunctionRow, functions};
 use super::relations::{RelationRow, SCHEMAS, built_in, of_statement, schemas};
 use super::types::{type_by_name, type_name};
 use crate::error::SqlError;
 use crate::exec::access::{role_id, role_name};
-use crate::exec::catalog::{PUBLIC, StatementCatalog};
+use crate::exec::catalog::StatementCatalog;
 use crate::exec::relation::{Relation, qualified_chunk_name};
 use crate::sql::catalog_types::CatalogType;
 use crate::sql::identifiers::Objects;
@@ -48,14 +49,20 @@ impl StatementObjects {
 
     /// Whether the relation can be named without its schema.
     pub(super) fn is_visible(&self, relation: &RelationRow) -> bool {
-        relation.schema == PG_CATALOG || (relation.schema == PUBLIC && self.catalog.searches_public)
+        relation.schema == PG_CATALOG || self.catalog.searches(&relation.schema)
     }
 
     fn relation_oid(&self, text: &str) -> Result<u32, SqlError> {
         let name = Name::parse(text)?;
         let is_in = |relation: &RelationRow| match &name.schema {
             Some(schema) => relation.schema == *schema,
-            None => self.is_visible(relation),
+            None => {
+                relation.schema == PG_CATALOG
+                    || self
+                        .catalog
+                        .namespace_of(&name)
+                        .map_or_else(|| self.is_visible(relation), |first| first == relation.schema)
+            }
         };
         let is_named = |relation: &&RelationRow| relation.name == name.name && is_in(relation);
         if let Some(relation) = built_in().iter().chain(self.relations()).find(is_named) {
@@ -89,7 +96,7 @@ impl Objects for StatementObjects {
         }
         match catalog_type {
             CatalogType::Regclass => self.relation_oid(name),
-            CatalogType::Regtype => type_by_name(name),
+            CatalogType::Regtype => type_by_name(name).or_else(|error| enums::oid_of(&self.catalog, name).ok_or(error)),
             CatalogType::Regproc | CatalogType::Regprocedure => function_oid(name),
             CatalogType::Regnamespace => {
                 let missing = || SqlError::new("3F000", format!("schema \"{name}\" does not exist"));
@@ -105,7 +112,7 @@ impl Objects for StatementObjects {
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
         Ok(match catalog_type {
             CatalogType::Regclass => self.relation_name(oid),
-            CatalogType::Regtype => type_name(oid, None),
+            CatalogType::Regtype => type_name(oid, None).or_else(|| enums::name_of(&self.catalog, oid)),
             CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid).map(shown_function),
             CatalogType::Regnamespace => {
                 schemas(&self.catalog).into_iter().find(|(known, _)| *known == oid).map(|(_, name)| quoted(&name))

@@ -6,14 +6,14 @@
 use std::sync::{Arc, LazyLock};
 
 use arrow::datatypes::Field;
-use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, GeneratedKind};
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::role::{BOOTSTRAP, BOOTSTRAP_NAME, ObjectClass};
 use meridian_proto::schema::Column;
-use meridian_proto::{RoleId, TableId};
+use meridian_proto::workspace::workspace_of;
+use meridian_proto::{RoleId, SqlType, TableId};
 
 use super::definitions::{Definition, INFORMATION_SCHEMA, PG_CATALOG, definitions};
 use crate::exec::access::{access_list, role_name};
@@ -119,7 +119,8 @@ pub(super) fn schema_oid(name: &str) -> Option<u32> {
 pub(super) fn schemas(catalog: &StatementCatalog) -> Vec<(u32, String)> {
     let own = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::Schema));
     let built_in = SCHEMAS.iter().map(|(oid, name)| (*oid, (*name).to_owned()));
-    built_in.chain(own.map(|schema| (schema.oid, schema.name.clone()))).collect()
+    let temporary = catalog.overlay.temporary.iter().filter_map(|name| Some((workspace_of(name)?, name.clone())));
+    built_in.chain(temporary).chain(own.map(|schema| (schema.oid, schema.name.clone()))).collect()
 }
 
 /// Relations that are the same in every cluster.
@@ -185,8 +186,7 @@ impl RelationRow {
     /// The row with the owner and the privileges that the catalog has.
     fn owned(self, catalog: &StatementCatalog) -> Self {
         let class = if self.kind == RelationKind::Sequence { ObjectClass::Sequence } else { ObjectClass::Relation };
-        let is_new = catalog.overlay.created.iter().any(|pending| pending.table.id.0 == self.oid)
-            || catalog.overlay.objects.iter().any(|object| object.oid == self.oid);
+        let is_new = catalog.overlay.created.contains(&TableId(self.oid)) || catalog.is_new_object(self.oid);
         let owner = if is_new { catalog.actor.role } else { catalog.view.access(self.oid).owner };
         Self {
             owner,
@@ -207,7 +207,7 @@ impl RelationRow {
         let (kind, columns) = match &object.kind {
             ObjectKind::View(view) => (RelationKind::View, numbered(ColumnRow::of_view(view))),
             ObjectKind::Sequence(_) => (RelationKind::Sequence, Vec::new()),
-            ObjectKind::Schema => return None,
+            ObjectKind::Enum(_) | ObjectKind::Schema => return None,
         };
         Some(Self::new(object.oid, schema, &object.name, kind, columns))
     }
@@ -253,8 +253,11 @@ impl ColumnRow {
         Self {
             number: 0,
             name: column.name.clone(),
-            type_oid: column.sql_type.oid(),
-            typmod: column.modifier.map_or_else(|| column.sql_type.typmod(), Modifier::typmod),
+            type_oid: column.modifier.and_then(Modifier::enum_oid).unwrap_or_else(|| column.sql_type.oid()),
+            typmod: column
+                .modifier
+                .filter(|of| of.enum_oid().is_none())
+                .map_or_else(|| column.sql_type.typmod(), Modifier::typmod),
             not_null: column.not_null,
             default,
             generated,

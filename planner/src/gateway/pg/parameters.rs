@@ -84,6 +84,9 @@ pub fn read_parameter(
         return ScalarValue::try_from(&wanted.arrow()).map_err(|error| internal(&error));
     };
     let sent = declared_type(declared).unwrap_or_else(|| wanted.clone());
+    if let Some(value) = plain_value(&sent, is_binary, bytes).filter(|_| sent == *wanted) {
+        return Ok(value);
+    }
     let array = match (is_binary, <[u8; 4]>::try_from(&bytes[..])) {
         (true, Ok(oid)) if is_oid(declared) => from_text(&sent, u32::from_be_bytes(oid).to_string().as_bytes(), format),
         (true, _) if declared == OID_ARRAY => {
@@ -99,6 +102,23 @@ pub fn read_parameter(
     }
     let message = || format!("parameter of type {sent} cannot be taken as {wanted}");
     cast_value(&value, wanted, format).map_err(|_| SqlError::new("42804", message()))
+}
+
+/// Reads the most common parameters without building an array for each.
+fn plain_value(sql_type: &SqlType, is_binary: bool, bytes: &[u8]) -> Option<ScalarValue> {
+    Some(match (sql_type, is_binary) {
+        (SqlType::Text | SqlType::Varchar(None), _) if !bytes.contains(&0) => str::from_utf8(bytes).ok()?.into(),
+        (SqlType::Int2, true) => i16::from_be_bytes(bytes.try_into().ok()?).into(),
+        (SqlType::Int4, true) => i32::from_be_bytes(bytes.try_into().ok()?).into(),
+        (SqlType::Int8, true) => i64::from_be_bytes(bytes.try_into().ok()?).into(),
+        (SqlType::Float8, true) => {
+            Some(f64::from_be_bytes(bytes.try_into().ok()?)).filter(|value| !value.is_nan())?.into()
+        }
+        (SqlType::Float8, false) => {
+            str::from_utf8(bytes).ok()?.parse::<f64>().ok().filter(|value| value.is_normal())?.into()
+        }
+        _ => return None,
+    })
 }
 
 /// Marks a binary array of OIDs as an array of integers, which have the same size.

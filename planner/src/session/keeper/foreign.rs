@@ -6,19 +6,20 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
 use arrow::compute::{cast, filter, filter_record_batch, take};
-use futures::future::BoxFuture;
 use meridian_client::cluster::Lock;
+use meridian_client::cluster::transaction::StatementStamp;
 use meridian_pgtypes::Format;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction};
 use meridian_proto::key_hash::key_hashes;
-use meridian_proto::row_hash::row_hashes;
-use meridian_proto::{SqlType, TableId, Ts};
+use meridian_proto::{SqlType, Ts};
 
 use super::keys::key_text;
-use super::{Keeper, Watch};
+use super::{Hashes, Keeper, Watch};
 use crate::error::SqlError;
-use crate::exec::catalog::Found;
+use crate::exec::catalog::StatementCatalog;
+use crate::exec::stream::cancellable;
+use crate::session::constraints::referring;
 use crate::session::rows::RowMaker;
 use crate::session::transaction::Moment;
 use crate::sql::plan::Planning;
@@ -74,22 +75,14 @@ impl Reference {
     }
 }
 
-/// Whether a table has foreign keys, or other tables refer to it.
-pub(in crate::session) fn has_references(table: &Table, all: &[Arc<Table>]) -> bool {
-    let points = |constraint: &Constraint| constraint.foreign().is_some_and(|foreign| foreign.table == table.id);
+/// Whether foreign keys lead to or from a table.
+pub(in crate::session) fn has_references(table: &Table, catalog: &StatementCatalog) -> bool {
+    let may_be_referenced = table.hypertable().is_none() && !table.constraints.is_empty();
     table.constraints.iter().any(|constraint| constraint.foreign().is_some())
-        || all.iter().any(|other| other.constraints.iter().any(points))
+        || may_be_referenced && !referring(catalog, table.id).is_empty()
 }
 
 impl Keeper {
-    fn found(&self, id: TableId) -> Option<Found> {
-        let overlay = &self.catalog.overlay;
-        if let Some(index) = overlay.created.iter().position(|pending| pending.table.id == id) {
-            return Some(Found::Pending(index));
-        }
-        overlay.table(self.catalog.view.table(id)?).map(Found::Stored)
-    }
-
     /// Checks that inserted rows refer to existing rows. `gone` are the rows that they replace, whose references are
     /// valid already.
     pub(in crate::session) async fn check_references(
@@ -101,10 +94,9 @@ impl Keeper {
     ) -> Result<(), SqlError> {
         for constraint in &table.constraints {
             let Some(foreign) = constraint.foreign().filter(|_| come.num_rows() > 0) else { continue };
-            let found = self.found(foreign.table);
-            let other = found.as_ref().map(|found| self.catalog.table_of(found));
+            let other = self.catalog.table(foreign.table);
             let reference = other.as_ref().and_then(|other| Reference::new(table, constraint, foreign, other));
-            let (Some(found), Some(other), Some(reference)) = (found, other, reference) else {
+            let (Some(other), Some(reference)) = (other, reference) else {
                 let message = format!("the table that \"{}\" points to was changed", constraint.name);
                 return Err(SqlError::new("40001", message));
             };
@@ -114,17 +106,20 @@ impl Keeper {
             }
             let values = reference.values(come)?;
             let hashes = reference.hashes(&values)?;
-            let is_wanted: BooleanArray =
-                hashes.iter().map(|hash| Some(hash.is_some_and(|hash| !known.contains(&hash)))).collect();
+            let mut missing = Hashes::default();
+            let mut is_first =
+                |hash: u128| !known.contains(&hash) && !self.referenced.contains(&hash) && missing.insert(hash);
+            let is_wanted: BooleanArray = hashes.iter().map(|hash| Some(hash.is_some_and(&mut is_first))).collect();
             if is_wanted.true_count() == 0 {
                 continue;
             }
-            self.lock_referred(&found, &hashes, &is_wanted).await?;
+            self.lock_referred(&other, &missing).await?;
             let now = self.now().await?;
             let values = values.iter().map(|values| filter(values, &is_wanted)).collect::<Result<Vec<_>, _>>()?;
-            let there = self.rows_with(&now, &found, &reference.referred, &values).await?;
-            known.extend(reference.hashes_of_keys(&there)?.into_iter().flatten());
-            let is_missing = |hash: &Option<u128>| hash.is_some_and(|hash| !known.contains(&hash));
+            let there = self.rows_with(&now, &other, &reference.referred, &values).await?;
+            self.referenced
+                .extend(reference.hashes_of_keys(&there)?.into_iter().flatten().filter(|hash| missing.remove(hash)));
+            let is_missing = |hash: &Option<u128>| hash.is_some_and(|hash| missing.contains(&hash));
             if let Some(row) = hashes.iter().position(is_missing) {
                 let message = format!(
                     "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
@@ -139,124 +134,132 @@ impl Keeper {
     }
 
     /// Locks referenced keys, so that they exist until the end of the transaction.
-    async fn lock_referred(
-        &mut self,
-        found: &Found,
-        hashes: &[Option<u128>],
-        is_wanted: &BooleanArray,
-    ) -> Result<(), SqlError> {
-        let Found::Stored(table) = found else { return Ok(()) };
+    async fn lock_referred(&mut self, table: &Table, hashes: &Hashes) -> Result<(), SqlError> {
         // A referenced table has one chunk, or none yet.
-        let Some(chunk) = self.catalog.view.chunks_of(table.id).next().map(|chunk| chunk.id) else { return Ok(()) };
-        let wanted = hashes.iter().zip(is_wanted.values()).filter(|(_, is_wanted)| *is_wanted);
-        let mut shared: Vec<u64> = wanted.filter_map(|(hash, _)| hash.map(|hash| hash as u64)).collect();
-        shared.sort_unstable();
-        shared.dedup();
-        let lock = Lock { shared, ..Lock::default() };
-        self.writes.lock(chunk, lock, Ts(0), self.wait).await?;
-        Ok(())
+        let chunk = self.gateway.cluster.catalog.current().chunks_of(table.id).next().map(|chunk| chunk.id);
+        let Some(chunk) = chunk else { return Ok(()) };
+        let lock = Lock { shared: hashes.iter().map(|hash| *hash as u64).collect(), ..Lock::default() };
+        cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await.map(drop)
     }
 
     /// Replaces rows by others, and enforces all constraints. `moment` is the snapshot at which the old rows were read.
-    /// If they were changed since, the call fails with a conflict, and the transaction is unchanged.
-    pub(in crate::session) fn apply<'a>(
-        &'a mut self,
-        found: &'a Found,
-        gone: RecordBatch,
-        come: RecordBatch,
-        moment: &'a Moment,
-        format: &'a Format,
-    ) -> BoxFuture<'a, Result<(), SqlError>> {
-        Box::pin(async move {
-            let table = self.catalog.table_of(found);
-            if matches!(found, Found::Stored(_)) {
-                self.lock_rows(&table, &gone, moment).await?;
-            }
-            if let Some(watch) = Watch::new(&table) {
-                self.check_keys_of_change(&watch, found, &gone, &come, format).await?;
-            }
-            self.check_references(&table, &gone, &come, format).await?;
-            self.follow(&table, &gone, &come, format).await?;
-            match found {
-                Found::Stored(_) => {
-                    self.has_staged = true;
-                    self.writes.change(&table, &gone, &come, moment.stamp(), false).await?;
-                }
-                Found::Pending(index) => self.pending.push((*index, gone, come)),
-            }
-            Ok(())
-        })
-    }
-
-    /// Handles rows that refer to deleted or changed keys, as their foreign keys demand.
-    async fn follow(
+    /// If they were changed since, the call fails with a conflict.
+    pub(in crate::session) async fn apply(
         &mut self,
         table: &Arc<Table>,
-        gone: &RecordBatch,
-        come: &RecordBatch,
-        format: &Format,
+        gone: RecordBatch,
+        come: RecordBatch,
+        moment: &Moment,
     ) -> Result<(), SqlError> {
-        for other in self.catalog.tables() {
-            for constraint in &other.constraints {
-                let Some(foreign) = constraint.foreign().filter(|foreign| foreign.table == table.id) else { continue };
-                let Some(reference) = Reference::new(&other, constraint, foreign, table) else { continue };
-                let kept: HashSet<u128> = reference.hashes_of_keys(come)?.into_iter().flatten().collect();
-                let keys = reference.hashes_of_keys(gone)?;
-                let lost = keys.iter().enumerate().filter_map(|(row, hash)| hash.map(|hash| (hash, row)));
-                let lost: HashMap<u128, usize> = lost.filter(|(hash, _)| !kept.contains(hash)).collect();
-                if lost.is_empty() {
-                    continue;
-                }
-                let is_lost: BooleanArray =
-                    keys.iter().map(|hash| Some(hash.is_some_and(|hash| lost.contains_key(&hash)))).collect();
-                let Some(found) = self.found(other.id) else { continue };
-                let now = self.now().await?;
-                let pointing = self.pointing(&now, &found, &reference, gone, &is_lost, &lost).await?;
-                if pointing.num_rows() == 0 {
-                    continue;
-                }
+        let format = Arc::clone(&self.environment.format);
+        self.replace(table, &gone, &come, moment, false).await?;
+        // A list instead of recursion: a chain of references may be as long as its table.
+        let mut written = std::collections::VecDeque::from([(Arc::clone(table), gone, come)]);
+        while let Some((table, gone, come)) = written.pop_front() {
+            self.command.0 += 1;
+            self.referenced.clear();
+            for (other, reference, foreign) in self.references_to(&table) {
                 // With new rows this is an UPDATE, which has a new row for each old one.
                 let action = if come.num_rows() > 0 { foreign.on_update } else { foreign.on_delete };
-                let changed = match action {
-                    ReferenceAction::NoAction | ReferenceAction::Restrict => {
-                        return Err(still_referenced(table, &other, &reference, gone, &pointing, &lost, format)?);
-                    }
-                    ReferenceAction::Cascade if come.num_rows() == 0 => pointing.slice(0, 0),
-                    _ => self.repointed(action, &other, &reference, &pointing, come, &lost)?,
-                };
-                self.apply(&found, pointing, changed, &now.moment, format).await?;
+                let followed = self.follow(action, (&table, &other), &reference, &gone, &come).await?;
+                written.extend(followed.map(|(gone, come)| (other, gone, come)));
             }
+            self.check_references(&table, &gone, &come, &format).await?;
         }
         Ok(())
     }
 
-    /// Rows that refer to deleted keys, without those that this statement has already changed.
+    /// Like [`Self::apply`], without foreign keys. `is_all`: the transaction writes nothing else.
+    pub(in crate::session) async fn replace(
+        &mut self,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+        moment: &Moment,
+        is_all: bool,
+    ) -> Result<(), SqlError> {
+        self.lock_rows(table, gone, moment).await?;
+        if let Some(watch) = Watch::new(table) {
+            self.check_keys_of_change(&watch, table, gone, come).await?;
+        }
+        let stamp = StatementStamp { command: self.command, ..moment.stamp() };
+        Ok(self.writes.change(table, gone, come, stamp, is_all).await?)
+    }
+
+    /// The foreign keys that refer to a table, oldest first as PostgreSQL's triggers.
+    fn references_to(&self, table: &Table) -> Vec<(Arc<Table>, Reference, ForeignKey)> {
+        let mut found = referring(&self.catalog, table.id);
+        found.sort_by_key(|(_, constraint)| constraint.oid);
+        let resolved = |(other, constraint): (Arc<Table>, Constraint)| {
+            let (other, foreign) = (self.catalog.table(other.id)?, constraint.foreign()?);
+            let reference = Reference::new(&other, &constraint, foreign, table)?;
+            Some((other, reference, foreign.clone()))
+        };
+        found.into_iter().filter_map(resolved).collect()
+    }
+
+    /// Handles the rows of `other` that refer to deleted or changed keys. Returns them with their replacements.
+    async fn follow(
+        &mut self,
+        action: ReferenceAction,
+        (table, other): (&Table, &Arc<Table>),
+        reference: &Reference,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+    ) -> Result<Option<(RecordBatch, RecordBatch)>, SqlError> {
+        let (old, new) = (reference.hashes_of_keys(gone)?, reference.hashes_of_keys(come)?);
+        // NO ACTION is content if another row takes over the key.
+        let kept: Hashes = new.iter().flatten().copied().filter(|_| action == ReferenceAction::NoAction).collect();
+        let lost = old
+            .iter()
+            .enumerate()
+            .filter(|(row, hash)| new.get(*row) != Some(hash))
+            .filter_map(|(row, hash)| Some(((*hash)?, row)));
+        let lost: HashMap<u128, usize> = lost.filter(|(hash, _)| !kept.contains(hash)).collect();
+        if lost.is_empty() {
+            return Ok(None);
+        }
+        let is_lost: BooleanArray =
+            old.iter().map(|hash| Some(hash.is_some_and(|hash| lost.contains_key(&hash)))).collect();
+        let now = self.now().await?;
+        let pointing = self.pointing(&now, other, reference, gone, &is_lost, &lost).await?;
+        if pointing.num_rows() == 0 {
+            return Ok(None);
+        }
+        let changed = match action {
+            ReferenceAction::NoAction | ReferenceAction::Restrict => pointing.clone(),
+            ReferenceAction::Cascade if come.num_rows() == 0 => pointing.slice(0, 0),
+            _ => self.repointed(action, other, reference, &pointing, come, &lost)?,
+        };
+        if action != ReferenceAction::Cascade
+            && reference.hashes_of_pointing(&changed)?.iter().flatten().any(|hash| lost.contains_key(hash))
+        {
+            return Err(still_referenced(table, other, reference, gone, &changed, &lost, &self.environment.format)?);
+        }
+        self.replace(other, &pointing, &changed, &now.moment, false).await?;
+        self.command.0 += 1;
+        Ok(Some((pointing, changed)))
+    }
+
+    /// Rows that refer to deleted keys.
     async fn pointing(
         &mut self,
         now: &super::Now,
-        found: &Found,
+        table: &Arc<Table>,
         reference: &Reference,
         gone: &RecordBatch,
         is_lost: &BooleanArray,
         lost: &HashMap<u128, usize>,
     ) -> Result<RecordBatch, SqlError> {
-        let table = now.catalog.table_of(found);
         let mut values = Vec::new();
         for (referred, position) in reference.referred.iter().zip(&reference.positions) {
             let wanted = table.schema.columns[*position].sql_type.arrow();
             values.push(cast(&filter(gone.column(*referred), is_lost)?, &wanted)?);
         }
-        let there = self.rows_with(now, found, &reference.positions, &values).await?;
-        let columns = table.schema.columns.iter().map(|column| column.id).zip(there.columns());
-        let rows = row_hashes(columns, there.num_rows()).map_err(|error| SqlError::new("XX000", error.to_string()))?;
+        let there = self.rows_with(now, table, &reference.positions, &values).await?;
         let points = reference.hashes_of_pointing(&there)?;
-        let chosen: BooleanArray = points
-            .iter()
-            .zip(rows)
-            .map(|(hash, row)| {
-                Some(hash.is_some_and(|hash| lost.contains_key(&hash)) && self.followed.insert((table.id, row)))
-            })
-            .collect();
+        let chosen: BooleanArray =
+            points.iter().map(|hash| Some(hash.is_some_and(|hash| lost.contains_key(&hash)))).collect();
         Ok(filter_record_batch(&there, &chosen)?)
     }
 

@@ -1,10 +1,10 @@
 //! Unique keys: new rows must differ from one another and from existing rows.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, UInt32Array};
-use arrow::compute::{filter, filter_record_batch, take_record_batch};
+use arrow::compute::{concat_batches, filter, filter_record_batch, interleave_record_batch, take_record_batch};
 use meridian_pgtypes::{Format, to_text};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
@@ -12,13 +12,42 @@ use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::key_hash::key_hashes;
 
 use super::upsert::twice;
-use super::{Keeper, Now, TRIES_MAX, Upsert};
+use super::{Keeper, Now, Upsert};
 use crate::error::SqlError;
-use crate::exec::catalog::Found;
+use crate::session::transaction::Moment;
 
 /// Maximum number of keys that a statement remembers of its own rows. Beyond that, its own rows are looked up like
 /// others.
-const REMEMBERED_MAX: usize = 4 << 20;
+const REMEMBERED_MAX: usize = 1 << 20;
+
+/// A set of keys by their hashes, which are not hashed again.
+pub(in crate::session) type Hashes = HashSet<u128, std::hash::BuildHasherDefault<LowBits>>;
+
+#[derive(Default)]
+pub(in crate::session) struct LowBits(u64);
+
+impl std::hash::Hasher for LowBits {
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.first_chunk().map_or(0, |low| u64::from_le_bytes(*low));
+    }
+}
+
+/// The fate of new rows, as far as the first one that is refused.
+#[derive(Default)]
+struct Verdict {
+    is_new: Vec<bool>,
+    /// New rows that update an existing one.
+    offered: Vec<u32>,
+    /// For each of those, the key and the row among its holders.
+    held: Vec<(usize, usize)>,
+    /// For each key, the values of the rows that are inserted.
+    taken: Vec<Hashes>,
+    error: Option<SqlError>,
+}
 
 /// The keys of a table, and the values that the current statement has written.
 pub(in crate::session) struct Watch {
@@ -30,18 +59,7 @@ struct WatchedKey {
     seed: u64,
     nulls_equal: bool,
     positions: Vec<usize>,
-    seen: HashSet<u128>,
-}
-
-/// The result of checking new rows against existing keys.
-pub(in crate::session) struct Admitted {
-    /// Existing rows that are replaced because of ON CONFLICT.
-    pub gone: RecordBatch,
-    /// Replacements of those rows.
-    pub changed: RecordBatch,
-    /// New rows whose keys are free.
-    pub new: RecordBatch,
-    pub now: Now,
+    seen: Hashes,
 }
 
 /// Existing rows, found by the hashes of their keys.
@@ -57,7 +75,7 @@ impl WatchedKey {
             seed: constraint.oid.into(),
             nulls_equal: key.nulls_equal,
             positions: constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).collect(),
-            seen: HashSet::new(),
+            seen: Hashes::default(),
         }
     }
 
@@ -77,7 +95,13 @@ impl WatchedKey {
 }
 
 /// The text of a key in error messages: `Key (a, b)=(1, x)`.
-pub(super) fn key_text(table: &Table, positions: &[usize], rows: &RecordBatch, row: usize, format: &Format) -> String {
+pub(in crate::session) fn key_text(
+    table: &Table,
+    positions: &[usize],
+    rows: &RecordBatch,
+    row: usize,
+    format: &Format,
+) -> String {
     let columns = positions.iter().map(|position| &table.schema.columns[*position]);
     let names: Vec<&str> = columns.clone().map(|column| column.name.as_str()).collect();
     let value = |(column, position): (&meridian_proto::schema::Column, &usize)| {
@@ -104,9 +128,52 @@ impl Watch {
         self.keys.iter_mut().for_each(|key| key.seen.clear());
     }
 
-    fn remember(&mut self, table: &Table, rows: &RecordBatch) -> Result<(), SqlError> {
+    /// Judges new rows in their order. `hashes` and `holders` have one entry for each key.
+    fn judge(
+        &self,
+        hashes: &[Vec<Option<u128>>],
+        holders: &[Holders],
+        upsert: Option<&Upsert>,
+        violated: impl Fn(&WatchedKey, usize) -> SqlError,
+    ) -> Verdict {
+        let is_arbiter: Vec<bool> =
+            self.keys.iter().map(|key| upsert.is_some_and(|of| of.arbiters.contains(&key.name))).collect();
+        let mut verdict = Verdict { taken: vec![Hashes::default(); self.keys.len()], ..Verdict::default() };
+        for row in 0..hashes[0].len() {
+            let conflict = |key: usize| {
+                let hash = hashes[key][row]?;
+                let is_own = self.keys[key].seen.contains(&hash) || verdict.taken[key].contains(&hash);
+                if is_own {
+                    Some((key, None))
+                } else {
+                    holders[key].by_hash.get(&hash).map(|holder| (key, Some(*holder)))
+                }
+            };
+            let found = (0..self.keys.len()).filter_map(conflict).min_by_key(|(key, _)| !is_arbiter[*key]);
+            verdict.is_new.push(found.is_none());
+            match found {
+                None => verdict.taken.iter_mut().zip(hashes).for_each(|(taken, of)| taken.extend(of[row])),
+                Some((key, _)) if !is_arbiter[key] => {
+                    return Verdict { error: Some(violated(&self.keys[key], row)), ..verdict };
+                }
+                Some(_) if !upsert.is_some_and(Upsert::changes_rows) => {}
+                Some((_, None)) => return Verdict { error: Some(twice()), ..verdict },
+                Some((key, Some(holder))) => {
+                    verdict.offered.push(row as u32);
+                    verdict.held.push((key, holder));
+                }
+            }
+        }
+        verdict
+    }
+
+    /// Notes the keys of updated rows, which must differ from those of the statement's other rows.
+    fn remember(&mut self, table: &Table, rows: &RecordBatch, format: &Format) -> Result<(), SqlError> {
         for key in &mut self.keys {
-            key.seen.extend(key.hashes(table, rows)?.into_iter().flatten());
+            let hashes = key.hashes(table, rows)?;
+            if let Some(row) = hashes.into_iter().position(|hash| hash.is_some_and(|hash| !key.seen.insert(hash))) {
+                return Err(key.violated(table, rows, row, format));
+            }
         }
         Ok(())
     }
@@ -119,112 +186,104 @@ impl Watch {
         }
         Ok(all)
     }
-
-    /// Refuses a DO UPDATE that changes a key. The new key would have to be locked and looked up in its turn.
-    fn check_same_keys(&self, table: &Table, gone: &RecordBatch, changed: &RecordBatch) -> Result<(), SqlError> {
-        for key in &self.keys {
-            if key.hashes(table, gone)? != key.hashes(table, changed)? {
-                return Err(SqlError::unsupported("ON CONFLICT DO UPDATE of a key's columns is not supported")
-                    .with_hint("UPDATE the row in a statement of its own."));
-            }
-        }
-        Ok(())
-    }
 }
 
 impl Keeper {
     /// Checks whether the keys of new rows are free. A row whose key exists is refused, skipped, or changes the
-    /// existing row, depending on ON CONFLICT.
+    /// existing row, depending on ON CONFLICT. Returns the rows to insert, and all written rows in the order of `rows`.
     pub(in crate::session) async fn admit(
         &mut self,
         watch: &mut Watch,
-        found: &Found,
+        table: &Arc<Table>,
         rows: &RecordBatch,
         upsert: Option<&Upsert>,
-        format: &Format,
-    ) -> Result<Admitted, SqlError> {
-        let table = self.catalog.table_of(found);
-        let is_stored = matches!(found, Found::Stored(_));
-        if is_stored {
-            self.lock_by_chunk(&table, rows, |part| watch.all_hashes(&table, part)).await?;
-        }
-        let mut tries = 0;
-        loop {
-            let now = self.now().await?;
-            let admitted = self.admit_at(now, watch, found, rows, upsert, format).await?;
-            let locked = match is_stored {
-                true => self.lock_rows(&table, &admitted.gone, &admitted.now.moment).await.map(drop),
-                false => Ok(()),
-            };
-            match locked {
-                Ok(()) => {
-                    watch.remember(&table, &admitted.new)?;
-                    watch.remember(&table, &admitted.changed)?;
-                    return Ok(admitted);
-                }
-                // Another transaction changed a row that was to be updated. The next attempt reads its new version.
-                Err(error) if error.sqlstate == "40001" && tries < TRIES_MAX => self.pause(tries).await?,
-                Err(error) => return Err(error),
+    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
+        self.lock_by_chunk(table, rows, |part| watch.all_hashes(table, part)).await?;
+        let (mut new, mut written) = (Vec::new(), Vec::new());
+        let mut parts = vec![rows.clone()];
+        while let Some(part) = parts.pop() {
+            if let Some((inserted, all)) = self.admit_together(watch, table, &part, upsert).await? {
+                new.push(inserted);
+                written.push(all);
+            } else {
+                let half = part.num_rows() / 2;
+                parts.extend([part.slice(half, part.num_rows() - half), part.slice(0, half)]);
             }
-            tries += 1;
         }
+        Ok((concat_batches(rows.schema_ref(), &new)?, concat_batches(rows.schema_ref(), &written)?))
     }
 
-    /// Checks new rows against the table's rows at one snapshot.
-    async fn admit_at(
-        &self,
-        now: Now,
-        watch: &Watch,
-        found: &Found,
+    /// Admits rows by one lookup. `None` if the fate of a row may depend on the update by an earlier one.
+    async fn admit_together(
+        &mut self,
+        watch: &mut Watch,
+        table: &Arc<Table>,
         rows: &RecordBatch,
         upsert: Option<&Upsert>,
-        format: &Format,
-    ) -> Result<Admitted, SqlError> {
-        let table = self.catalog.table_of(found);
-        let none = RecordBatch::new_empty(rows.schema());
-        let (mut gone, mut changed) = (none.clone(), none);
-        let mut is_new = vec![true; rows.num_rows()];
+    ) -> Result<Option<(RecordBatch, RecordBatch)>, SqlError> {
+        let (now, format) = (self.now().await?, Arc::clone(&self.environment.format));
+        let (mut hashes, mut holders) = (Vec::new(), Vec::new());
         for key in &watch.keys {
-            let action = upsert.filter(|upsert| upsert.arbiters.contains(&key.name));
-            let hashes = key.hashes(&table, rows)?;
-            let there = self.holders_of(&now, found, &table, key, rows, &hashes).await?;
-            let mut own = HashSet::new();
-            // New rows with existing keys, and at the same position the row that has the key.
-            let (mut offered, mut held) = (Vec::new(), Vec::new());
-            for (row, hash) in hashes.iter().enumerate() {
-                let Some(hash) = hash.filter(|_| is_new[row]) else { continue };
-                let is_own = key.seen.contains(&hash) || !own.insert(hash);
-                let holder = there.by_hash.get(&hash).filter(|_| !is_own);
-                if holder.is_none() && !is_own {
-                    continue;
-                }
-                let Some(action) = action else { return Err(key.violated(&table, rows, row, format)) };
-                is_new[row] = false;
-                match holder {
-                    _ if !action.changes_rows() => {}
-                    Some(holder) => {
-                        offered.push(row as u32);
-                        held.push(*holder as u32);
-                    }
-                    None => return Err(twice()),
-                }
+            let of_key = key.hashes(table, rows)?;
+            let there = self.holders_of(&now, table, key, rows, &of_key).await?;
+            if upsert.is_some() {
+                self.check_visible(&now, table, key, rows, &there).await?;
             }
-            if let Some(action) = action.filter(|_| !held.is_empty()) {
-                let held = take_record_batch(&there.rows, &UInt32Array::from(held))?;
-                let offered = take_record_batch(rows, &UInt32Array::from(offered))?;
-                (gone, changed) = action.apply(&held, &offered)?;
-                watch.check_same_keys(&table, &gone, &changed)?;
-            }
+            holders.push(there);
+            hashes.push(of_key);
         }
-        let new = filter_record_batch(rows, &BooleanArray::from(is_new))?;
-        Ok(Admitted { gone, changed, new, now })
+        let verdict = watch.judge(&hashes, &holders, upsert, |key, row| key.violated(table, rows, row, &format));
+        let mut updated = None;
+        if let Some(upsert) = upsert.filter(|_| !verdict.held.is_empty()) {
+            let held = interleave_record_batch(&holders.iter().map(|of| &of.rows).collect::<Vec<_>>(), &verdict.held)?;
+            let (chosen, gone, changed) =
+                upsert.apply(&held, &take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?)?;
+            let repeats = verdict.held.iter().collect::<HashSet<_>>().len() < verdict.held.len();
+            if rows.num_rows() > 1
+                && (repeats || watch.all_hashes(table, &gone)? != watch.all_hashes(table, &changed)?)
+            {
+                return Ok(None);
+            }
+            updated = Some((chosen, gone, changed));
+        }
+        verdict.error.map_or(Ok(()), Err)?;
+        watch.keys.iter_mut().zip(verdict.taken).for_each(|(key, taken)| key.seen.extend(taken));
+        let is_new = BooleanArray::from(verdict.is_new);
+        let new = filter_record_batch(rows, &is_new)?;
+        let Some((chosen, gone, changed)) = updated else { return Ok(Some((new.clone(), new))) };
+        watch.remember(table, &changed, &format)?;
+        Box::pin(self.apply(table, gone, changed.clone(), &now.moment)).await?;
+        let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
+        order.extend(
+            chosen.values().set_indices().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))),
+        );
+        Ok(Some((new, interleave_record_batch(&[rows, &changed], &order.into_values().collect::<Vec<_>>())?)))
+    }
+
+    /// Fails with 40001 if ON CONFLICT meets a row that a REPEATABLE READ transaction cannot see.
+    async fn check_visible(
+        &self,
+        now: &Now,
+        table: &Arc<Table>,
+        key: &WatchedKey,
+        rows: &RecordBatch,
+        there: &Holders,
+    ) -> Result<(), SqlError> {
+        let Some(snapshot) = self.kept_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
+        let hashes = key.hashes(table, rows)?;
+        let then =
+            self.holders_of(&self.at(Moment { snapshot, ..now.moment.clone() }), table, key, rows, &hashes).await?;
+        let row = |of: &Holders, hash: &u128| of.by_hash.get(hash).map(|row| of.rows.slice(*row, 1));
+        if hashes.iter().flatten().any(|hash| row(there, hash).is_some_and(|newest| Some(newest) != row(&then, hash))) {
+            return Err(SqlError::new("40001", "could not serialize access due to concurrent update"));
+        }
+        Ok(())
     }
 
     /// The existing rows that have one of these keys.
     async fn holders_of(
         &self,
         now: &Now,
-        found: &Found,
         table: &Arc<Table>,
         key: &WatchedKey,
         rows: &RecordBatch,
@@ -236,10 +295,10 @@ impl Keeper {
             RecordBatch::new_empty(rows.schema())
         } else if columns().any(|column| column.null_count() > 0) && key.nulls_equal {
             // Comparisons never find a NULL, so all rows are read.
-            self.rows_with(now, found, &[], &[]).await?
+            self.rows_with(now, table, &[], &[]).await?
         } else {
             let values = columns().map(|column| filter(column, &has_key)).collect::<Result<Vec<_>, _>>()?;
-            self.rows_with(now, found, &key.positions, &values).await?
+            self.rows_with(now, table, &key.positions, &values).await?
         };
         let by_hash = key.hashes(table, &there)?.into_iter().enumerate();
         let by_hash = by_hash.filter_map(|(row, hash)| hash.map(|hash| (hash, row))).collect();
@@ -250,34 +309,33 @@ impl Keeper {
     pub(in crate::session) async fn check_keys_of_change(
         &mut self,
         watch: &Watch,
-        found: &Found,
+        table: &Arc<Table>,
         gone: &RecordBatch,
         come: &RecordBatch,
-        format: &Format,
     ) -> Result<(), SqlError> {
-        let table = self.catalog.table_of(found);
-        let coming: HashSet<u64> = watch.all_hashes(&table, come)?.into_iter().collect();
-        let going = watch.all_hashes(&table, gone)?;
+        let format = &Arc::clone(&self.environment.format);
+        let coming: HashSet<u64> = watch.all_hashes(table, come)?.into_iter().collect();
+        let going = watch.all_hashes(table, gone)?;
         let kept: HashSet<u64> = going.iter().copied().filter(|hash| coming.contains(hash)).collect();
-        if matches!(found, Found::Stored(_)) && (kept.len() < coming.len() || kept.len() < going.len()) {
+        if kept.len() < coming.len() || kept.len() < going.len() {
             let moving = |part: &RecordBatch| -> Result<Vec<u64>, SqlError> {
-                let mut hashes = watch.all_hashes(&table, part)?;
+                let mut hashes = watch.all_hashes(table, part)?;
                 hashes.retain(|hash| !kept.contains(hash));
                 Ok(hashes)
             };
             // Deleted keys are locked, too, so that transactions that want to reuse them wait.
-            self.lock_by_chunk(&table, gone, moving).await?;
-            self.lock_by_chunk(&table, come, moving).await?;
+            self.lock_by_chunk(table, gone, moving).await?;
+            self.lock_by_chunk(table, come, moving).await?;
         }
         let mut now = None;
         for key in &watch.keys {
-            let freed: HashSet<u128> = key.hashes(&table, gone)?.into_iter().flatten().collect();
-            let mut hashes = key.hashes(&table, come)?;
+            let freed: HashSet<u128> = key.hashes(table, gone)?.into_iter().flatten().collect();
+            let mut hashes = key.hashes(table, come)?;
             let mut own = HashSet::new();
             for (row, hash) in hashes.iter_mut().enumerate() {
                 let Some(taken) = *hash else { continue };
                 if !own.insert(taken) {
-                    return Err(key.violated(&table, come, row, format));
+                    return Err(key.violated(table, come, row, format));
                 }
                 if freed.contains(&taken) {
                     *hash = None;
@@ -290,10 +348,10 @@ impl Keeper {
                 Some(now) => now,
                 none => none.insert(self.now().await?),
             };
-            let there = self.holders_of(now, found, &table, key, come, &hashes).await?;
+            let there = self.holders_of(now, table, key, come, &hashes).await?;
             let is_taken = |hash: &Option<u128>| hash.is_some_and(|hash| there.by_hash.contains_key(&hash));
             if let Some(row) = hashes.iter().position(is_taken) {
-                return Err(key.violated(&table, come, row, format));
+                return Err(key.violated(table, come, row, format));
             }
         }
         Ok(())

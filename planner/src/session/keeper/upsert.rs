@@ -17,11 +17,11 @@ use meridian_proto::catalog::Table;
 use crate::error::SqlError;
 use crate::session::constraints::{ids, keys_of};
 use crate::session::query::types_of;
-use crate::session::rows::{RowMaker, assign, positions, read_by};
+use crate::session::rows::{RowMaker, assign, check_updatable, positions, read_by};
 use crate::session::write::learn;
 use crate::sql::change::is_default;
 use crate::sql::parse::parse_expression;
-use crate::sql::plan::{Planning, bind};
+use crate::sql::plan::{Planning, bind, check_row_condition};
 use crate::sql::statement::{ConflictTarget, ConflictUpdate, OnConflict};
 
 /// A compiled ON CONFLICT clause.
@@ -53,10 +53,12 @@ impl Upsert {
         let (columns, schema) = columns(table, &conflict.shown)?;
         let names: Vec<String> = update.values.iter().map(|(name, _)| name.clone()).collect();
         let given = positions(table, &names)?;
+        check_updatable(table, &update.values)?;
         let plan = plan_of(update, table, &given, &columns, planning, &types_of(parameters))?;
         let exprs = planning.analyze(bind(plan, parameters)?)?.expressions();
         let mut compiled = Vec::with_capacity(exprs.len());
         for expr in exprs {
+            check_row_condition(&expr, "ON CONFLICT clause")?;
             compiled.push(state.create_physical_expr(planning.simplify(expr.unalias())?, &columns)?);
         }
         let condition = update.condition.as_ref().and_then(|_| compiled.pop());
@@ -69,13 +71,15 @@ impl Upsert {
         self.update.is_some()
     }
 
-    /// The existing rows that change, and their new versions. `offered` has the new row for each row of `old`.
+    /// Which existing rows change, those rows, and their new versions. `offered` has the new row for each row of `old`.
     pub(super) fn apply(
         &self,
         old: &RecordBatch,
         offered: &RecordBatch,
-    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
-        let Some(update) = &self.update else { return Ok((old.slice(0, 0), old.slice(0, 0))) };
+    ) -> Result<(BooleanArray, RecordBatch, RecordBatch), SqlError> {
+        let Some(update) = &self.update else {
+            return Ok((vec![false; old.num_rows()].into(), old.slice(0, 0), old.slice(0, 0)));
+        };
         let rows = old.num_rows();
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let both: Vec<ArrayRef> = old.columns().iter().chain(offered.columns()).cloned().collect();
@@ -94,7 +98,7 @@ impl Upsert {
             new[*position] = value.evaluate(&both)?.into_array(both.num_rows())?;
         }
         let changed = update.maker.complete(&new, gone.num_rows())?;
-        Ok((gone, changed))
+        Ok((chosen, gone, changed))
     }
 }
 

@@ -1,0 +1,205 @@
+//! Commits DDL and rows as one (R16). The catalog takes part like a chunk: it holds the DDL in a prepared workspace,
+//! the decision holder decides, and whoever learns the decision first tells the catalog.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_proto::command::{Command, Reply};
+use meridian_proto::workspace::{Stages, WorkspaceStep};
+use meridian_proto::{CatalogVersion, NodeId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
+use tokio::time::Instant;
+use tracing::debug;
+
+use super::{
+    CommitError, Inner, Patience, RETRY_PAUSE_MAX, Transaction, Transactions, WRITE_TIMEOUT, resolve_all, route,
+};
+use crate::cluster::coordinator::{Decide, End};
+use crate::cluster::view::CatalogView;
+
+/// Longest wait of a statement for the holder of another transaction's DDL.
+const ASK_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// An open workspace. If it is dropped, the workspace is ended in the background.
+pub struct OwnWorkspace {
+    transactions: Transactions,
+    oid: u32,
+    is_closed: bool,
+}
+
+impl Transactions {
+    pub async fn open_workspace(&self, node: NodeId) -> Result<OwnWorkspace, Refusal> {
+        match self.0.cluster.meta.propose(Command::OpenWorkspace { node }, deadline()).await.map_err(not_applied)? {
+            (Reply::Oid(oid), _) => Ok(OwnWorkspace { transactions: self.clone(), oid, is_closed: false }),
+            _ => Err(Refusal::Protocol("a workspace without OID".to_owned())),
+        }
+    }
+
+    /// A snapshot and a view that agree on every transaction with DDL: both contain it, or neither does (R1, R2).
+    pub async fn snapshot(&self, deadline: Instant) -> Result<(Ts, CatalogVersion, Arc<CatalogView>), Refusal> {
+        let cluster = &self.0.cluster;
+        loop {
+            let before = cluster.catalog.current();
+            let (snapshot, version) = cluster.meta.timestamp(deadline).await?;
+            let view = cluster.catalog.wait_for(version, deadline).await?;
+            let is_ahead = view.version() > version && !view.has_definitions_of(&before);
+            if !is_ahead && !self.0.apply_decided(&view, snapshot).await? {
+                return Ok((snapshot, version, view));
+            }
+        }
+    }
+
+    /// Ends a workspace as its transaction ended. An undecided transaction is aborted.
+    pub async fn end_workspace(&self, oid: u32) -> Result<(), Refusal> {
+        let inner = &self.0;
+        let (_, version) = inner.cluster.meta.timestamp(deadline()).await?;
+        let view = inner.cluster.catalog.wait_for(version, deadline()).await?;
+        let Some(workspace) = view.workspace(oid) else { return Ok(()) };
+        if let Some(Stages { transaction, holder, participants }) = workspace.stages.clone() {
+            let decide = Decide { holder, floor: Ts(0), participants, pieces: 0 };
+            let commit = match workspace.commit {
+                Some(commit) => commit,
+                None => inner.decide(transaction, &decide, false, Patience::statement()).await?,
+            };
+            if commit != Ts(0) && workspace.commit.is_none() {
+                inner.step(oid, WorkspaceStep::Commit(commit)).await?;
+            }
+            if commit != Ts(0) {
+                inner.resolve_now(transaction, &decide, commit).await?;
+            }
+        }
+        inner.step(oid, WorkspaceStep::Close { is_resolved: workspace.stages.is_some() }).await.map(drop)
+    }
+
+    async fn end_workspace_at_last(&self, oid: u32) {
+        while let Err(error) = self.end_workspace(oid).await {
+            debug!(workspace = oid, %error, "workspace not ended yet");
+            tokio::time::sleep(RETRY_PAUSE_MAX).await;
+        }
+    }
+}
+
+impl OwnWorkspace {
+    #[must_use]
+    pub fn oid(&self) -> u32 {
+        self.oid
+    }
+
+    /// Ends the workspace now, or in the background if that fails.
+    pub async fn close(mut self) {
+        self.is_closed = self.transactions.end_workspace(self.oid).await.is_ok();
+    }
+}
+
+impl Drop for OwnWorkspace {
+    fn drop(&mut self) {
+        if let (false, Ok(runtime)) = (self.is_closed, tokio::runtime::Handle::try_current()) {
+            let (transactions, oid) = (self.transactions.clone(), self.oid);
+            runtime.spawn(async move { transactions.end_workspace_at_last(oid).await });
+        }
+    }
+}
+
+impl Transaction {
+    /// Commits the rows together with DDL.
+    pub async fn commit_with(mut self, workspace: OwnWorkspace, ddl: Vec<Command>) -> Result<(), Refusal> {
+        let (sender, answer) = tokio::sync::oneshot::channel();
+        // A task keeps the transaction unsettled until the catalog knows its end. The holder would forget it otherwise.
+        tokio::spawn(async move {
+            match self.decide_with(workspace.oid, ddl).await {
+                Ok(decided) => {
+                    let held = std::mem::take(&mut self.held);
+                    self.ended = true;
+                    self.inner.open.forget_holder(self.id.sequence.0);
+                    workspace.close().await;
+                    let _ = sender.send(Ok(()));
+                    match decided {
+                        Some((decide, commit)) => {
+                            resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held).await
+                        }
+                        None => self.inner.close(self.id, held),
+                    }
+                }
+                Err(refusal) => {
+                    let _ = sender.send(Err(refusal));
+                    workspace.transactions.end_workspace_at_last(workspace.oid).await;
+                    self.abort().await;
+                }
+            }
+        });
+        answer.await.unwrap_or_else(|_| Err(Refusal::OutcomeUnknown("the node is stopping".to_owned())))
+    }
+
+    /// Returns once the DDL is applied, with the decision about the rows if there are any.
+    async fn decide_with(&mut self, oid: u32, commands: Vec<Command>) -> Result<Option<(Decide, Ts)>, Refusal> {
+        self.settle().await?;
+        self.confirm_locks().await?;
+        let End::Decide(mut decide) = self.core.end() else {
+            return self.inner.step(oid, WorkspaceStep::Prepare { commands, stages: None }).await.map(|_| None);
+        };
+        let stages =
+            Some(Stages { transaction: self.id, holder: decide.holder, participants: decide.participants.clone() });
+        self.inner.step(oid, WorkspaceStep::Prepare { commands, stages }).await.map_err(not_applied)?;
+        // R16: a reader whose view lacks the prepared workspace has an older snapshot, and must not see the rows.
+        decide.floor = decide.floor.max(self.inner.cluster.meta.timestamp(deadline()).await?.0);
+        let commit = self.inner.decide(self.id, &decide, true, Patience::statement()).await?;
+        if commit == Ts(0) {
+            return Err(Refusal::Aborted("by its decision holder".to_owned()));
+        }
+        self.inner.step(oid, WorkspaceStep::Commit(commit)).await.map_err(CommitError::Unknown)?;
+        Ok(Some((decide, commit)))
+    }
+}
+
+impl Inner {
+    async fn step(&self, oid: u32, step: WorkspaceStep) -> Result<CatalogVersion, Refusal> {
+        Ok(self.cluster.meta.propose(Command::Workspace { oid, step }, deadline()).await?.1)
+    }
+
+    /// Asks the holders of prepared workspaces (R12). Returns whether the view lacks committed DDL.
+    async fn apply_decided(&self, view: &CatalogView, snapshot: Ts) -> Result<bool, Refusal> {
+        for workspace in view.workspaces() {
+            let Some(stages) = workspace.in_doubt() else { continue };
+            let to = route(view, stages.holder)?;
+            let request = wire::OutcomeRequest {
+                wire_version: WIRE_VERSION,
+                catalog_version: to.version.0,
+                holder: Some(to.chunk),
+                transaction: Some(stages.transaction.into()),
+                snapshot: snapshot.0,
+            };
+            match self.cluster.outcome(to.node, request, Instant::now() + ASK_TIMEOUT).await {
+                Ok(answer) if answer.state() == wire::OutcomeState::Committed => {
+                    self.step(workspace.oid, WorkspaceStep::Commit(Ts(answer.commit))).await.map_err(not_applied)?;
+                    return Ok(true);
+                }
+                Ok(_) => {}
+                // The commit is not acknowledged while the workspace is in doubt. Its rows need the same holder.
+                Err(_) if self.cluster.meta.timestamp(deadline()).await?.1 <= view.version() => {}
+                Err(_) => return Ok(true),
+            }
+        }
+        Ok(false)
+    }
+
+    /// Returns once every participant has logged the commit, or was dropped.
+    async fn resolve_now(&self, id: TransactionId, decide: &Decide, commit: Ts) -> Result<(), Refusal> {
+        let others = decide.participants.iter().filter(|chunk| **chunk != decide.holder);
+        let told = tokio::time::timeout_at(deadline(), join_all(others.map(|chunk| self.resolve(id, *chunk, commit))));
+        let told = told.await.map_err(|_| Refusal::Unavailable("a participant does not answer".to_owned()))?;
+        let mut refusals = told.into_iter().filter_map(Result::err).map(|error| error.refusal);
+        refusals.find(|refusal| !matches!(refusal, Refusal::Conflict(_) | Refusal::Dropping(_))).map_or(Ok(()), Err)
+    }
+}
+
+fn deadline() -> Instant {
+    Instant::now() + WRITE_TIMEOUT
+}
+
+/// R25: a step before the decision commits nothing, whether the catalog has applied it or not.
+fn not_applied(refusal: Refusal) -> Refusal {
+    match refusal {
+        Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
+        refusal => refusal,
+    }
+}

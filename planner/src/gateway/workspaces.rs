@@ -1,0 +1,35 @@
+//! Ends the workspaces of access nodes that have restarted or died. Their tables would stay claimed otherwise (R16).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::catalog::NodeState;
+use meridian_proto::workspace::Workspace;
+use tracing::debug;
+
+use crate::context::GatewayContext;
+
+/// Wait before another attempt, when a decision holder or a participant does not answer.
+const PAUSE: Duration = Duration::from_millis(500);
+
+pub(super) async fn end_abandoned(context: Arc<GatewayContext>) {
+    let mut views = context.cluster.catalog.subscribe();
+    while views.wait_for(|view| !abandoned(view).is_empty()).await.is_ok() {
+        let abandoned = abandoned(&context.cluster.catalog.current());
+        let ended =
+            futures::future::join_all(abandoned.iter().map(|oid| context.transactions.end_workspace(*oid))).await;
+        for error in ended.into_iter().filter_map(Result::err) {
+            debug!(%error, "an abandoned workspace is not ended yet");
+        }
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+fn abandoned(view: &CatalogView) -> Vec<u32> {
+    let is_gone = |workspace: &&Arc<Workspace>| {
+        view.node(workspace.node)
+            .is_none_or(|node| node.incarnation != workspace.incarnation || node.state == NodeState::Dead)
+    };
+    view.workspaces().filter(is_gone).map(|workspace| workspace.oid).collect()
+}

@@ -1,0 +1,157 @@
+//! Runs a statement until it meets no concurrent change (R20). A failed attempt is undone, and the next one reads a new
+//! snapshot. Only REPEATABLE READ shows the conflict to its client.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::LockWait;
+use meridian_proto::CatalogVersion;
+use tokio::time::Instant;
+use tokio_util::sync::CancellationToken;
+
+use super::Session;
+use super::transaction::Open;
+use crate::error::SqlError;
+use crate::exec::catalog::NamedTables;
+use crate::exec::stream::cancellable;
+use crate::outcome::Outcome;
+use crate::sql::statement::Statement;
+
+/// Most attempts of a statement. Each writer of a contended row may win before this one does.
+const ATTEMPTS_MAX: u32 = 500;
+const PAUSE_MAX: Duration = Duration::from_millis(20);
+/// Longest wait for a claim by a transaction that others may wait for, where no lock shows the wait to the search for
+/// deadlocks.
+const UNSEEN_WAIT_MAX: Duration = Duration::from_secs(30);
+
+/// How a statement is run.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Manner {
+    /// The statement reads no snapshot, or cannot be repeated.
+    Once,
+    Repeated,
+    /// The statement has several steps, so it needs a transaction around it.
+    InTransaction,
+}
+
+impl Session {
+    pub(super) async fn run_statement(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        if let Some(outcome) = self.continue_run(statement, parameters, cancel).await? {
+            return Ok(outcome);
+        }
+        match self.manner(statement) {
+            Manner::Once => Box::pin(self.dispatch(statement, parameters, cancel)).await,
+            manner => Box::pin(self.repeat(manner, statement, parameters, cancel)).await,
+        }
+    }
+
+    fn manner(&self, statement: &Statement) -> Manner {
+        match statement {
+            Statement::Insert(_) if self.acts_on_commit() => Manner::InTransaction,
+            Statement::Query(_)
+            | Statement::LockingQuery(_)
+            | Statement::Insert(_)
+            | Statement::Change(_)
+            | Statement::CopyFrom(_)
+            | Statement::CopyTo(_)
+            | Statement::AlterTable(_) => Manner::Repeated,
+            Statement::Merge(_)
+            | Statement::Steps(_)
+            | Statement::Truncate { .. }
+            | Statement::CreateTable(_)
+            | Statement::CreateTableAs(_)
+            | Statement::DropTable { .. }
+            | Statement::ChangeTable(_)
+            | Statement::CreateObject(_)
+            | Statement::AlterObject(_)
+            | Statement::DropObjects(_)
+            | Statement::Comment { .. }
+            | Statement::DiscardTemporary => Manner::InTransaction,
+            _ => Manner::Once,
+        }
+    }
+
+    async fn repeat(
+        &mut self,
+        manner: Manner,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        if self.keeps_snapshot() {
+            return Box::pin(self.dispatch(statement, parameters, cancel)).await;
+        }
+        let mut attempts = 0;
+        loop {
+            attempts += 1;
+            self.named = NamedTables::default();
+            let mark = self.transaction.as_mut().map(Open::mark);
+            let result = match (manner, &mark) {
+                (Manner::InTransaction, None) => Box::pin(self.run_alone(statement, parameters, cancel)).await,
+                _ => Box::pin(self.dispatch(statement, parameters, cancel)).await,
+            };
+            match result {
+                Err(error) if error.sqlstate == "40001" && attempts < ATTEMPTS_MAX => {}
+                result => return result,
+            }
+            if let Some(mark) = mark {
+                self.go_back(mark).await?;
+            }
+            cancellable(cancel, Box::pin(self.wait_for_turn(attempts))).await?;
+        }
+    }
+
+    async fn run_alone(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.open(true);
+        self.open_mut()?.is_alone = true;
+        let result = self.dispatch(statement, parameters, cancel).await;
+        self.end_implicit(result.is_ok()).await?;
+        result
+    }
+
+    /// Waits until no table of the statement is claimed by another transaction.
+    async fn wait_for_turn(&mut self, attempts: u32) -> Result<(), SqlError> {
+        // The first conflicts have mostly waited for a lock already.
+        if attempts > 8 {
+            tokio::time::sleep(PAUSE_MAX.min(Duration::from_millis((attempts / 8).into()))).await;
+        }
+        let (gateway, wait, started) = (Arc::clone(&self.gateway), self.lock_wait(), Instant::now());
+        let mut view = gateway.cluster.catalog.current();
+        while let Some(table) = self.claimed_by_other(&view) {
+            if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes.as_mut()) {
+                if view.chunks_of(table).any(|chunk| writes.has_used(chunk.id))
+                    && view.claimant(table).is_some_and(|of| of.stages.is_none())
+                {
+                    // The transaction came just before the claim, so the claimant waits for it (R17).
+                    return self.check_unclaimed(&view);
+                }
+                // The claimant has locked every chunk. Waiting for one of them lets a deadlock be found.
+                let chunk = view.chunks_of(table).map(|chunk| chunk.id).min();
+                if let Some(chunk) = chunk {
+                    writes.wait_for_chunk(chunk, wait).await?;
+                }
+                if chunk.is_none() && started.elapsed() > UNSEEN_WAIT_MAX {
+                    return Err(SqlError::new("40P01", "deadlock presumed: a concurrent schema change does not end"));
+                }
+            }
+            if matches!(wait, LockWait::AtMost(most) if started.elapsed() >= most) {
+                return Err(SqlError::new("55P03", "canceling statement due to lock timeout"));
+            }
+            let next =
+                gateway.cluster.catalog.wait_for(CatalogVersion(view.version().0 + 1), Instant::now() + PAUSE_MAX);
+            view = next.await.unwrap_or(view);
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,384 @@
+//! The actions of ALTER TABLE on columns. Existing rows get new values by an UPDATE in the same transaction.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use meridian_hyperfunctions::quote_identifier;
+use meridian_proto::catalog::Table;
+use meridian_proto::command::Command;
+use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
+use meridian_proto::object::ObjectKind;
+use meridian_proto::schema::{Column, HIDDEN_PREFIX};
+use meridian_proto::{ColumnId, SqlType, TableId};
+use tokio_util::sync::CancellationToken;
+
+use super::Session;
+use super::constraints::referring;
+use super::create_table::sequence_for;
+use super::ddl::{column_mut, named_column};
+use super::dependents::views_of;
+use super::workspace::{path, sequence_owner};
+use crate::error::SqlError;
+use crate::exec::catalog::StatementCatalog;
+use crate::sql::constraints::columns_in;
+use crate::sql::parse::parse_expression;
+use crate::sql::sequences::SequenceChange;
+use crate::sql::statement::Statement;
+use crate::sql::table_change::{NewColumn, NewType};
+use crate::sql::views::may_name;
+
+/// Name of the column that holds a column's values in the new type until it takes that column's place.
+const RETYPED: &str = "meridian.retyped";
+
+impl Session {
+    pub(super) async fn add_column(
+        &mut self,
+        before: Table,
+        new: &NewColumn,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let name = &new.column.name;
+        if let Err(taken) = check_column_name(&before, name) {
+            return self.skip_if(new.if_not_exists, taken);
+        }
+        let mut table = before.clone();
+        table.last_column.0 += 1;
+        // Existing rows have no value yet, so the column becomes NOT NULL later.
+        let mut column = Column { id: table.last_column, not_null: false, ..new.column.clone() };
+        if let Some(name) = &new.user_type {
+            column.modifier = Some(catalog.enum_modifier(name)?);
+        }
+        if let Some(sequence) = &new.sequence {
+            self.keep_new_object(sequence_for(&table, &mut column, sequence, None, catalog), catalog).await?;
+        }
+        let has_values = column.default.as_ref().is_some_and(|text| text != "NULL") || new.generated.is_some();
+        table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
+        table.schema.columns.push(column);
+        self.check_expressions(&table, catalog)?;
+        self.shield_views(&before, &table, catalog)?;
+        self.keep_table(table)?;
+        if has_values {
+            self.fill(&before, name, "DEFAULT", cancel).await?;
+        }
+        if new.column.not_null {
+            self.set_not_null(before.id, name, true, cancel).await?;
+        }
+        for spec in &new.constraints {
+            self.add_constraint(before.id, spec, cancel).await?;
+        }
+        Ok(())
+    }
+
+    pub(super) async fn drop_column(
+        &mut self,
+        id: TableId,
+        name: &str,
+        cascade: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (table, catalog) = self.definition(id).await?;
+        let (column, what) = (named_column(&table, name)?.id, format!("column {name} of table {}", table.name));
+        check_no_dimension(&table, column, name, "drop")?;
+        self.remove_views(self.views_of_column(&table, column, &catalog), &what, cascade, cancel).await?;
+        for computed in computed_from(&table, name) {
+            self.cascade_to(cascade, &what, &format!("column {computed} of table {}", table.name))?;
+            Box::pin(self.drop_column(id, computed, true, cancel)).await?;
+        }
+        for (other, constraint) in referring_to_column(&catalog, id, column) {
+            self.cascade_to(cascade, &what, &format!("constraint {} on table {}", constraint.name, other.name))?;
+            self.forget_constraint(other.id, &constraint.name).await?;
+        }
+        for object in catalog.objects().iter().filter(|object| sequence_owner(object) == Some((id, column))) {
+            self.keep(Command::DropObject { oid: object.oid })?;
+        }
+        let (mut table, _) = self.definition(id).await?;
+        table.schema.columns.retain(|of| of.id != column);
+        table.constraints.retain(|constraint| !constraint.columns.contains(&column));
+        table.generated.retain(|generated| generated.column != column);
+        if table.schema.columns.is_empty() {
+            return Err(SqlError::unsupported("a table without columns is not supported"));
+        }
+        self.keep_table(table)
+    }
+
+    pub(super) fn rename_column(
+        &mut self,
+        before: Table,
+        from: &str,
+        to: &str,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let mut table = before.clone();
+        rename_in_texts(&mut table, named_column(&before, from)?.id, from, to)?;
+        check_column_name(&table, to)?;
+        to.clone_into(&mut column_mut(&mut table, from)?.name);
+        self.shield_views(&before, &table, catalog)?;
+        self.keep_table(table)
+    }
+
+    /// Lets views whose meaning would change read the table through a subquery with its former columns.
+    fn shield_views(&mut self, before: &Table, after: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        let changed: Vec<String> = views_of(catalog, &before.namespace, &before.name)
+            .iter()
+            .filter_map(|object| match &object.kind {
+                ObjectKind::View(view) => Some(view.query.clone()),
+                _ => None,
+            })
+            .filter(|query| self.columns_with(query, before, catalog) != self.columns_with(query, after, catalog))
+            .collect();
+        self.redirect_views(catalog, (&before.namespace, &before.name), |query| {
+            let read =
+                before.schema.columns.iter().zip(&after.schema.columns).filter(|(old, _)| may_name(query, &old.name));
+            let list: Vec<_> = read
+                .map(|(old, new)| format!("{} AS {}", quote_identifier(&new.name), quote_identifier(&old.name)))
+                .collect();
+            changed.iter().any(|of| of == query).then(|| format!("(SELECT {} FROM {})", list.join(", "), path(after)))
+        })
+    }
+
+    pub(super) async fn set_not_null(
+        &mut self,
+        id: TableId,
+        name: &str,
+        not_null: bool,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (mut table, _) = self.definition(id).await?;
+        let column = named_column(&table, name)?;
+        if column.not_null == not_null {
+            return Ok(());
+        }
+        if not_null {
+            Box::pin(self.prove_not_null(&table, name, cancel)).await?;
+            (table, _) = self.definition(id).await?;
+        } else if table.hypertable().is_some_and(|hypertable| hypertable.time_column == column.id) {
+            return Err(SqlError::unsupported(format!(
+                "cannot drop not-null constraint from a time-partitioned column \"{name}\""
+            )));
+        } else if table.primary_key().is_some_and(|key| key.columns.contains(&column.id)) {
+            return Err(SqlError::new("42P16", format!("column \"{name}\" is in a primary key")));
+        }
+        column_mut(&mut table, name)?.not_null = not_null;
+        self.keep_table(table)
+    }
+
+    pub(super) async fn set_default(
+        &mut self,
+        id: TableId,
+        name: &str,
+        default: Option<String>,
+    ) -> Result<(), SqlError> {
+        let (mut table, catalog) = self.definition(id).await?;
+        if let Some(kind) = table.generated(named_column(&table, name)?.id) {
+            let kind = if matches!(kind, GeneratedKind::Stored(_)) { "a generated" } else { "an identity" };
+            return Err(SqlError::new(
+                "42601",
+                format!("column \"{name}\" of relation \"{}\" is {kind} column", table.name),
+            ));
+        }
+        column_mut(&mut table, name)?.default = default;
+        self.check_expressions(&table, &catalog)?;
+        self.keep_table(table)
+    }
+
+    pub(super) async fn add_identity(
+        &mut self,
+        before: Table,
+        name: &str,
+        is_always: bool,
+        options: &SequenceChange,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let mut table = before.clone();
+        let column = column_mut(&mut table, name)?;
+        if !column.not_null || column.default.is_some() || before.generated(column.id).is_some() {
+            let message =
+                format!("column \"{name}\" of relation \"{}\" must be NOT NULL and without default", before.name);
+            return Err(SqlError::new("55000", message));
+        }
+        let (id, sequence) = (column.id, options.create(&column.sql_type)?);
+        self.keep_new_object(sequence_for(&before, column, &sequence, options.name.clone(), catalog), catalog).await?;
+        table.generated.push(Generated { column: id, kind: GeneratedKind::Identity { is_always } });
+        self.keep_table(table)
+    }
+
+    pub(super) async fn set_type(
+        &mut self,
+        mut table: Table,
+        new: &NewType,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let name = &new.column;
+        let old = named_column(&table, name)?.clone();
+        if !self.views_of_column(&table, old.id, catalog).is_empty() {
+            return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule"));
+        }
+        if !computed_from(&table, name).is_empty() {
+            return Err(SqlError::unsupported("cannot alter type of a column used by a generated column"));
+        }
+        let modifier = new.user_type.as_ref().map(|name| catalog.enum_modifier(name)).transpose()?.or(new.modifier);
+        let mut column = Column { sql_type: new.sql_type.clone(), modifier, ..old.clone() };
+        let mut retyped = table.clone();
+        *column_mut(&mut retyped, name)? = column.clone();
+        if new.using.is_none()
+            && is_wider(&old.sql_type, &new.sql_type)
+            && (modifier.is_none() || modifier == old.modifier)
+        {
+            return self.keep_table(retyped);
+        }
+        check_no_dimension(&table, old.id, name, "alter the type of")?;
+        // All other expressions that name the column must accept its new type, too.
+        self.check_expressions(&retyped, catalog)?;
+        table.last_column.0 += 1;
+        (column.id, column.not_null) = (table.last_column, false);
+        table.schema.columns.push(Column { name: RETYPED.to_owned(), default: None, ..column.clone() });
+        self.keep_table(table.clone())?;
+        let value = new.using.clone().unwrap_or_else(|| quote_identifier(name));
+        self.fill(&table, RETYPED, &value, cancel)
+            .await
+            .map_err(|error| no_automatic_cast(error, name, &new.sql_type))?;
+        self.replace_column(table.id, &old, column, cancel).await
+    }
+
+    /// Puts the filled column in the place of the old one. Constraints move to it, and are proved again.
+    async fn replace_column(
+        &mut self,
+        id: TableId,
+        old: &Column,
+        new: Column,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let renumber = |of: &mut ColumnId| {
+            if *of == old.id {
+                *of = new.id;
+            }
+        };
+        let catalog = self.describing_catalog(false).await?;
+        let references = referring_to_column(&catalog, id, old.id);
+        for (other, constraint) in &references {
+            self.forget_constraint(other.id, &constraint.name).await?;
+        }
+        let (mut table, _) = self.definition(id).await?;
+        table.schema.columns.retain(|column| column.id != new.id);
+        *column_mut(&mut table, &old.name)? = new.clone();
+        table.generated.iter_mut().map(|generated| &mut generated.column).for_each(renumber);
+        table.constraints.iter_mut().flat_map(|constraint| &mut constraint.columns).for_each(renumber);
+        self.keep_table(table.clone())?;
+        self.set_not_null(id, &old.name, old.not_null, cancel).await?;
+        for constraint in &table.constraints {
+            if constraint.columns.contains(&new.id) {
+                Box::pin(self.prove(&table, constraint, cancel)).await?;
+            }
+        }
+        for (other, mut constraint) in references {
+            if let ConstraintKind::Foreign(foreign) = &mut constraint.kind {
+                foreign.columns.iter_mut().for_each(renumber);
+            }
+            constraint.columns.iter_mut().filter(|_| other.id == id).for_each(renumber);
+            self.attach(other.id, constraint, cancel).await?;
+        }
+        for mut object in catalog.objects().into_iter().map(Arc::unwrap_or_clone) {
+            if let ObjectKind::Sequence(sequence) = &mut object.kind
+                && sequence.owner == Some((id, old.id))
+            {
+                sequence.owner = Some((id, new.id));
+                self.keep_altered(object)?;
+            }
+        }
+        self.copy_comment((id.0, old.id), (id.0, new.id), &catalog)
+    }
+
+    /// Gives a new column a value in all rows.
+    async fn fill(
+        &mut self,
+        table: &Table,
+        column: &str,
+        value: &str,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        self.store_columns(table.id, cancel).await?;
+        let text = format!("UPDATE {} SET {} = {value}", path(table), quote_identifier(column));
+        match crate::sql::parse::parse(&text)?.as_slice() {
+            [Statement::Change(change)] => Box::pin(self.change(change, &[], cancel)).await.map(drop),
+            _ => Err(SqlError::unsupported("cannot use subquery in transform expression")),
+        }
+    }
+}
+
+pub(super) fn check_column_name(table: &Table, name: &str) -> Result<(), SqlError> {
+    if name.starts_with(HIDDEN_PREFIX) {
+        return Err(SqlError::new("42939", format!("column name \"{name}\" is reserved")));
+    }
+    if table.schema.position(name).is_some() {
+        return Err(SqlError::new("42701", format!("column \"{name}\" of relation \"{}\" already exists", table.name)));
+    }
+    Ok(())
+}
+
+/// Names of the generated columns whose expressions name a column.
+fn computed_from<'a>(table: &'a Table, name: &str) -> Vec<&'a str> {
+    let names_it = |text: &str| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(name));
+    let is_computed =
+        |column: &&Column| matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if names_it(text));
+    table.schema.columns.iter().filter(is_computed).map(|column| column.name.as_str()).collect()
+}
+
+fn referring_to_column(catalog: &StatementCatalog, table: TableId, column: ColumnId) -> Vec<(Arc<Table>, Constraint)> {
+    let mut found = referring(catalog, table);
+    found.retain(|(_, constraint)| constraint.foreign().is_some_and(|foreign| foreign.columns.contains(&column)));
+    found
+}
+
+/// Refuses changes of columns that determine the layout of chunks and their files: dimensions, and columns in the
+/// compression settings.
+fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: &str) -> Result<(), SqlError> {
+    let Some(hypertable) = table.hypertable() else { return Ok(()) };
+    let mut used: BTreeSet<ColumnId> = hypertable.space.iter().map(|dimension| dimension.column).collect();
+    used.insert(hypertable.time_column);
+    if let Some(compression) = &hypertable.compression {
+        used.extend(&compression.segment_by);
+        used.extend(compression.order_by.iter().map(|by| by.column));
+    }
+    if used.contains(&id) {
+        let message = format!("cannot {what} column \"{name}\": the hypertable is partitioned or compressed by it");
+        return Err(SqlError::unsupported(message));
+    }
+    Ok(())
+}
+
+fn no_automatic_cast(error: SqlError, column: &str, sql_type: &SqlType) -> SqlError {
+    if error.sqlstate != "42804" {
+        return error;
+    }
+    let message = format!("column \"{column}\" cannot be cast automatically to type {sql_type}");
+    SqlError::new("42804", message).with_hint(format!("You might need to specify \"USING {column}::{sql_type}\"."))
+}
+
+/// Whether stored values of one type are valid values of the other without a conversion.
+fn is_wider(from: &SqlType, to: &SqlType) -> bool {
+    match (from, to) {
+        (SqlType::Varchar(_) | SqlType::Text, SqlType::Text | SqlType::Varchar(None)) => true,
+        (SqlType::Varchar(Some(from)), SqlType::Varchar(Some(to))) => from <= to,
+        _ => from == to,
+    }
+}
+
+/// Renames a column in the texts of conditions, which refer to columns by name.
+fn rename_in_texts(table: &mut Table, id: ColumnId, from: &str, to: &str) -> Result<(), SqlError> {
+    let renamed = |text: &str| crate::sql::constraints::renamed(text, from, to);
+    for constraint in table.constraints.iter_mut().filter(|constraint| constraint.columns.contains(&id)) {
+        match &mut constraint.kind {
+            ConstraintKind::Check(text) => *text = renamed(text)?,
+            ConstraintKind::Index(text) => *text = crate::sql::constraints::renamed_words(text, from, to)?,
+            ConstraintKind::Key(_) | ConstraintKind::Foreign(_) => {}
+        }
+    }
+    for generated in &mut table.generated {
+        if let GeneratedKind::Stored(text) = &mut generated.kind {
+            *text = renamed(text)?;
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,201 @@
+//! Consecutive INSERTs of a transaction into one table, as drivers send their batches. They share one plan and one
+//! snapshot, and their rows travel together.
+//!
+//! Each statement is checked against all constraints before it is answered. No statement waits for a disk: the rows
+//! are sent before the next other statement, and COMMIT waits for all of them (R11).
+
+use std::sync::Arc;
+
+use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::CatalogView;
+use meridian_pgtypes::Format;
+use meridian_proto::Refusal;
+use meridian_proto::catalog::Table;
+use tokio_util::sync::CancellationToken;
+
+use super::Session;
+use super::ddl::done;
+use super::rows::RowMaker;
+use super::sink::Sink;
+use super::transaction::meta_deadline;
+use super::values::parameter_for;
+use super::write::given_by_values;
+use crate::error::SqlError;
+use crate::outcome::Outcome;
+use crate::sql::insert_values::{Cell, Values};
+use crate::sql::returning::Returning;
+use crate::sql::statement::{Insert, InsertSource, Statement};
+
+/// Memory of held rows at which they are sent. Each session may hold this much.
+const HELD_BYTES_MAX: usize = 2 << 20;
+/// Most rows of a statement in a run. A longer one is a batch by itself.
+const STATEMENT_ROWS_MAX: usize = 4096;
+
+pub(super) struct InsertRun {
+    first: Arc<Insert>,
+    sink: Sink,
+    maker: RowMaker,
+    format: Format,
+    /// Rows of parameters by column, which become arrays only when they are sent. `None` if rows need further checks.
+    loose: Option<Vec<Vec<ScalarValue>>>,
+    held_bytes: usize,
+}
+
+impl Session {
+    /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one.
+    pub(super) fn may_begin_run(&mut self, insert: &Insert, table: &Table, parameters: &[ScalarValue]) -> bool {
+        let Some(open) = self.transaction.as_mut().filter(|open| !open.is_alone && open.pinned.is_none()) else {
+            return false;
+        };
+        let follows = std::mem::replace(&mut open.has_inserted, true);
+        // Defaults are planned once for the run.
+        let mut defaults = table.schema.columns.iter().filter_map(|column| column.default.as_ref());
+        (follows || !parameters.is_empty())
+            && values_for_run(insert).is_some()
+            && !defaults.any(|text| text.to_ascii_lowercase().contains("statement_timestamp"))
+    }
+
+    pub(super) async fn begin_run(
+        &mut self,
+        insert: &Arc<Insert>,
+        values: &Values,
+        mut sink: Sink,
+        maker: RowMaker,
+        parameters: &[ScalarValue],
+    ) -> Result<Outcome, SqlError> {
+        let batch = self.rows_of_values(&sink, &maker, values, 0..values.rows, parameters).await?;
+        let mut keeper = self.keeper(None, &sink.catalog, sink.moment.command, &sink.cancel);
+        let announced = keeper.announce(&sink.table, &batch).await;
+        self.give_back(keeper);
+        announced?;
+        // The lock may have waited for a schema change. Only this statement could still be repeated.
+        let (.., view) = self.gateway.transactions.snapshot(meta_deadline()).await?;
+        if view.stored_table(sink.table.id).is_none_or(|now| now.schema.version != sink.table.schema.version) {
+            return Err(Refusal::Conflict(format!("table \"{}\" was changed", sink.table.name)).into());
+        }
+        let held_bytes = batch.get_array_memory_size();
+        self.hold(&mut sink, batch).await?;
+        let outcome = self.inserted(&mut sink, insert, parameters).await?;
+        let is_free = maker.refuses_only_nulls() && !sink.is_guarded() && sink.returned.is_none() && values.width > 0;
+        let loose = is_free.then(|| vec![Vec::new(); values.width]);
+        let run = InsertRun { first: Arc::clone(insert), sink, maker, format: self.format(), loose, held_bytes };
+        self.open_mut()?.run = Some(Box::new(run));
+        Ok(outcome)
+    }
+
+    /// Adds a statement to the run if it belongs there. Any other statement ends the run, so that it sees the rows.
+    pub(super) async fn continue_run(
+        &mut self,
+        statement: &Statement,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Option<Outcome>, SqlError> {
+        let Some(open) = &mut self.transaction else { return Ok(None) };
+        match statement {
+            Statement::Commit { .. } | Statement::Rollback { .. } | Statement::Execute { .. } => return Ok(None),
+            Statement::Insert(insert) => {
+                if let Some(values) = values_for_run(insert)
+                    && let Some(mut run) =
+                        open.run.take_if(|run| run.fits(insert, values, &self.gateway.cluster.catalog.current()))
+                {
+                    let outcome = self.add_to_run(&mut run, insert, values, parameters, cancel).await?;
+                    self.open_mut()?.run = Some(run);
+                    return Ok(Some(outcome));
+                }
+            }
+            _ => open.has_inserted = false,
+        }
+        if open.run.is_some() {
+            Box::pin(self.end_run(false)).await?;
+        }
+        Ok(None)
+    }
+
+    async fn add_to_run(
+        &mut self,
+        run: &mut InsertRun,
+        insert: &Insert,
+        values: &Values,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        if run.held_bytes >= HELD_BYTES_MAX {
+            run.gather()?;
+            Box::pin(self.send_held(&mut run.sink, false)).await?;
+            run.held_bytes = 0;
+        }
+        if !run.sink.table.generated.is_empty() {
+            given_by_values(&run.sink.table, insert, values)?;
+        }
+        if run.add_loose(values, parameters)? {
+            return Ok(done("INSERT 0 1"));
+        }
+        run.gather()?;
+        run.sink.cancel = cancel.clone();
+        let batch = self.rows_of_values(&run.sink, &run.maker, values, 0..values.rows, parameters).await?;
+        run.held_bytes += batch.get_array_memory_size();
+        self.hold(&mut run.sink, batch).await?;
+        self.inserted(&mut run.sink, insert, parameters).await
+    }
+
+    /// Sends the rows of the run, and waits until they are stored. `is_last`: the commit of rows alone follows.
+    pub(super) async fn end_run(&mut self, is_last: bool) -> Result<(), SqlError> {
+        let Some(mut run) = self.transaction.as_mut().and_then(|open| open.run.take()) else { return Ok(()) };
+        run.gather()?;
+        self.send_held(&mut run.sink, is_last).await?;
+        self.finish(run.sink).await.map(drop)
+    }
+}
+
+impl InsertRun {
+    fn fits(&self, insert: &Arc<Insert>, values: &Values, view: &CatalogView) -> bool {
+        let shape =
+            |of: &Insert| (of.returning.is_some(), of.conflict.as_ref().map(|conflict| conflict.target.clone()));
+        let is_alike = || {
+            insert.table == self.first.table
+                && insert.columns == self.first.columns
+                && values.width == self.maker.given.len()
+                && shape(insert) == shape(&self.first)
+        };
+        (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.sink.moment.view)
+    }
+
+    /// Takes a single row of parameters that cannot be refused any more. Returns false for other rows.
+    fn add_loose(&mut self, values: &Values, parameters: &[ScalarValue]) -> Result<bool, SqlError> {
+        let Some(loose) = self.loose.as_mut().filter(|_| values.rows == 1) else { return Ok(false) };
+        let mut row = Vec::with_capacity(values.width);
+        for (index, position) in self.maker.given.iter().enumerate() {
+            let column = &self.maker.table.schema.columns[*position];
+            let (Cell::Parameter(number), true) = (values.cell(0, index), values.is_plain(0, index, &column.sql_type))
+            else {
+                return Ok(false);
+            };
+            let value = parameter_for(parameters, *number, column, &self.format)?;
+            if column.not_null && value.is_null() {
+                return Ok(false);
+            }
+            self.held_bytes += value.size();
+            row.push(value);
+        }
+        loose.iter_mut().zip(row).for_each(|(column, value)| column.push(value));
+        Ok(true)
+    }
+
+    /// Turns the loose rows into a held batch.
+    fn gather(&mut self) -> Result<(), SqlError> {
+        let Some(loose) = self.loose.as_mut().filter(|loose| !loose[0].is_empty()) else { return Ok(()) };
+        let rows = loose[0].len();
+        let columns = loose.iter_mut().map(|values| ScalarValue::iter_to_array(values.drain(..)));
+        self.sink.held.push(self.maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows)?);
+        Ok(())
+    }
+}
+
+/// The VALUES of an INSERT that reads no rows. Others would miss the held ones.
+fn values_for_run(insert: &Insert) -> Option<&Values> {
+    let InsertSource::Values(values) = &insert.source else { return None };
+    let reads = values.has_query
+        || insert.returning.as_ref().is_some_and(Returning::has_query)
+        || insert.conflict.as_ref().is_some_and(|conflict| conflict.update.is_some());
+    (!reads && values.rows <= STATEMENT_ROWS_MAX).then_some(values)
+}

@@ -1,0 +1,93 @@
+//! MERGE. All WHEN clauses read the same snapshot. Then rows are deleted, updated and inserted, in this order.
+
+use std::collections::HashSet;
+
+use arrow::compute::concat_batches;
+use datafusion::scalar::ScalarValue;
+use meridian_proto::SqlType;
+use tokio_util::sync::CancellationToken;
+
+use super::Session;
+use super::change::hashes_of_rows;
+use super::statement::{Described, learn_all, or_texts};
+use super::transaction::Moment;
+use crate::error::SqlError;
+use crate::exec::catalog::StatementCatalog;
+use crate::outcome::Outcome;
+use crate::sql::statement::InsertSource;
+use crate::sql::writes::Merge;
+
+impl Session {
+    pub(super) async fn merge(
+        &mut self,
+        merge: &Merge,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write("MERGE")?;
+        let moment = self.moment(cancel).await?;
+        let mut count = self.merge_matched(merge, &moment, parameters, cancel).await?;
+        for (insert, defaults) in &merge.unmatched {
+            let InsertSource::Query(query) = &insert.source else { continue };
+            let mut sink = self.sink_for(insert, parameters, cancel).await?;
+            sink.catalog = self.statement_catalog(&moment);
+            self.insert_query(&mut sink, insert, query, defaults, parameters).await?;
+            count += self.finish(sink).await?;
+        }
+        Ok(Outcome::Done { tag: format!("MERGE {count}") })
+    }
+
+    async fn merge_matched(
+        &mut self,
+        merge: &Merge,
+        moment: &Moment,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<u64, SqlError> {
+        let catalog = self.statement_catalog(moment);
+        let table = catalog.target(&merge.table)?;
+        let (mut deleted, mut updated, mut affected) = (Vec::new(), Vec::new(), HashSet::new());
+        for change in &merge.matched {
+            let mut search = self.search(change, &catalog, parameters, cancel).await?;
+            let changed = search.next_portion(usize::MAX).await?;
+            // Equal rows match alike. So a hash in two clauses is a row in both.
+            let hashes = hashes_of_rows(&table, &changed.gone)?;
+            if search.has_repeated || hashes.iter().any(|hash| affected.contains(hash)) {
+                return Err(SqlError::new("21000", "MERGE command cannot affect row a second time")
+                    .with_hint("Ensure that not more than one source row matches any one target row."));
+            }
+            affected.extend(hashes);
+            if change.values.is_some() { updated.push(changed) } else { deleted.push(changed) }
+        }
+        let (schema, mut command, mut count) = (table.schema.arrow(), moment.command, 0);
+        for parts in [deleted, updated] {
+            let gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
+            let come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
+            count += gone.num_rows() as u64;
+            let mut keeper = self.keeper(None, &catalog, command, cancel);
+            let applied = keeper.apply(&table, gone, come, moment).await;
+            command = keeper.command;
+            self.give_back(keeper);
+            applied?;
+        }
+        Ok(count)
+    }
+
+    pub(super) fn describe_merge(
+        &self,
+        catalog: &StatementCatalog,
+        merge: &Merge,
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let mut known = known.to_vec();
+        for change in &merge.matched {
+            let (found, _) = self.describe_change(catalog, change, &known)?;
+            learn_all(&mut known, found);
+        }
+        for (insert, defaults) in &merge.unmatched {
+            let (found, _) = self.describe_insert(catalog, insert, defaults, &known)?;
+            learn_all(&mut known, found);
+        }
+        Ok((or_texts(known), None))
+    }
+}

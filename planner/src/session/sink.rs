@@ -1,0 +1,175 @@
+//! The way of new rows into a table: checked against keys and foreign keys, then sent to their chunks.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use meridian_client::cluster::Transaction;
+use meridian_proto::Refusal;
+use meridian_proto::catalog::Table;
+use meridian_proto::constraint::Constraint;
+use tokio_util::sync::CancellationToken;
+
+use super::Session;
+use super::keeper::{Hashes, Keeper, Upsert, Watch};
+use super::transaction::Moment;
+use crate::error::SqlError;
+use crate::exec::catalog::StatementCatalog;
+
+/// Most referenced keys that are remembered as existing, 16 bytes each.
+const REFERENCED_MAX: usize = 1 << 20;
+
+/// Destination of a statement's rows, with its progress.
+pub(super) struct Sink {
+    pub table: Arc<Table>,
+    pub moment: Moment,
+    pub catalog: StatementCatalog,
+    pub cancel: CancellationToken,
+    /// Rows that were inserted or updated.
+    pub rows: u64,
+    /// All written rows; `None` without RETURNING.
+    pub returned: Option<Vec<RecordBatch>>,
+    /// Checked rows that are not sent yet. The last rows of a transaction may be written and committed in one phase.
+    pub held: Vec<RecordBatch>,
+    /// Transaction of this statement; `None` inside an open transaction, and before the first rows are sent.
+    own: Option<Transaction>,
+    watch: Option<Watch>,
+    upsert: Option<Upsert>,
+    /// Referenced keys that exist; `None` for a table without foreign keys.
+    referenced: Option<Hashes>,
+}
+
+impl Sink {
+    pub(super) fn new(
+        table: Arc<Table>,
+        moment: Moment,
+        upsert: Option<Upsert>,
+        catalog: &StatementCatalog,
+        cancel: &CancellationToken,
+    ) -> Self {
+        let referenced =
+            table.constraints.iter().any(|constraint| constraint.foreign().is_some()).then(Hashes::default);
+        Self {
+            watch: Watch::new(&table),
+            table,
+            moment,
+            catalog: catalog.clone(),
+            cancel: cancel.clone(),
+            rows: 0,
+            returned: None,
+            held: Vec::new(),
+            own: None,
+            upsert,
+            referenced,
+        }
+    }
+
+    /// Whether rows are checked against other rows.
+    pub(super) fn is_guarded(&self) -> bool {
+        self.watch.is_some() || self.referenced.is_some()
+    }
+
+    /// Whether the next check must find the earlier rows on their data nodes.
+    fn needs_own_rows(&self) -> bool {
+        let mut referenced = self.table.constraints.iter().filter_map(Constraint::foreign);
+        referenced.any(|foreign| foreign.table == self.table.id) || self.watch.as_ref().is_some_and(Watch::is_full)
+    }
+
+    async fn admit(&mut self, keeper: &mut Keeper, batch: RecordBatch) -> Result<(RecordBatch, RecordBatch), SqlError> {
+        if let Some(referenced) = &mut self.referenced {
+            keeper.referenced = std::mem::take(referenced);
+        }
+        let (new, written) = match &mut self.watch {
+            Some(watch) => keeper.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
+            None => (batch.clone(), batch),
+        };
+        if let Some(referenced) = &mut self.referenced {
+            let format = Arc::clone(&keeper.environment.format);
+            keeper.check_references(&self.table, &new.slice(0, 0), &new, &format).await?;
+            if keeper.referenced.len() < REFERENCED_MAX {
+                *referenced = std::mem::take(&mut keeper.referenced);
+            }
+        }
+        Ok((new, written))
+    }
+}
+
+impl Session {
+    /// Writes a batch of whole rows.
+    pub(super) async fn send(&mut self, sink: &mut Sink, batch: RecordBatch) -> Result<(), SqlError> {
+        if batch.num_rows() > 0 {
+            self.send_held(sink, false).await?;
+            self.hold(sink, batch).await?;
+        }
+        Ok(())
+    }
+
+    /// Checks a batch of whole rows, and keeps it to be sent.
+    pub(super) async fn hold(&mut self, sink: &mut Sink, batch: RecordBatch) -> Result<(), SqlError> {
+        let (new, written) =
+            if sink.is_guarded() { Box::pin(self.admit(sink, batch)).await? } else { (batch.clone(), batch) };
+        sink.rows += written.num_rows() as u64;
+        if let Some(returned) = &mut sink.returned {
+            returned.push(written);
+        }
+        if new.num_rows() > 0 {
+            sink.held.push(new);
+        }
+        Ok(())
+    }
+
+    async fn admit(&mut self, sink: &mut Sink, batch: RecordBatch) -> Result<(RecordBatch, RecordBatch), SqlError> {
+        if sink.needs_own_rows() {
+            self.send_held(sink, false).await?;
+            self.writes(&mut sink.own).settle().await?;
+            sink.moment.command.0 += 1;
+            sink.watch.iter_mut().filter(|watch| watch.is_full()).for_each(Watch::forget);
+        }
+        let mut keeper = self.keeper(sink.own.take(), &sink.catalog, sink.moment.command, &sink.cancel);
+        let admitted = sink.admit(&mut keeper, batch).await;
+        sink.moment.command = keeper.command;
+        sink.own = self.give_back(keeper);
+        admitted
+    }
+
+    /// Sends the held rows. `is_last`: the commit follows.
+    pub(super) async fn send_held(&mut self, sink: &mut Sink, is_last: bool) -> Result<(), SqlError> {
+        let batch = match std::mem::take(&mut sink.held).as_slice() {
+            [] => return Ok(()),
+            [batch] => batch.clone(),
+            all => concat_batches(all[0].schema_ref(), all)?,
+        };
+        let (writes, stamp) = (self.writes(&mut sink.own), sink.moment.stamp());
+        if is_last {
+            writes.finish_insert(&sink.table, batch, stamp).await?;
+        } else {
+            writes.send(&sink.table, batch, stamp).await?;
+        }
+        Ok(())
+    }
+
+    /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
+    pub(super) async fn finish(&mut self, mut sink: Sink) -> Result<u64, SqlError> {
+        self.send_held(&mut sink, self.transaction.is_none()).await?;
+        if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes.as_mut()) {
+            writes.settle().await?;
+        }
+        commit_own(sink.own).await?;
+        Ok(sink.rows)
+    }
+
+    fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {
+        self.transaction
+            .as_mut()
+            .map_or(own, |open| &mut open.writes)
+            .get_or_insert_with(|| self.gateway.transactions.begin())
+    }
+}
+
+/// Commits the transaction of a statement that runs outside of a block.
+pub(super) async fn commit_own(own: Option<Transaction>) -> Result<(), SqlError> {
+    if let Some(own) = own {
+        own.commit().await.map_err(Refusal::from)?;
+    }
+    Ok(())
+}

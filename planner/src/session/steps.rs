@@ -1,0 +1,93 @@
+//! Statements with parts that write or lock rows. The parts run one after the other at one snapshot, and see one another
+//! only through their results, as in PostgreSQL.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use arrow::datatypes::{Field, Schema};
+use datafusion::scalar::ScalarValue;
+use futures::TryStreamExt;
+use meridian_proto::SqlType;
+use tokio_util::sync::CancellationToken;
+
+use super::Session;
+use super::returning::relation_of;
+use super::statement::{Described, learn_all, schema_of, text_column};
+use crate::error::SqlError;
+use crate::exec::stream::ready;
+use crate::outcome::{Outcome, OutputColumn};
+use crate::sql::writes::{Steps, step_name};
+
+impl Session {
+    pub(super) async fn run_steps(
+        &mut self,
+        steps: &Steps,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let moment = self.moment(cancel).await?;
+        self.open_mut()?.pinned = Some(moment);
+        let outcome = self.run_pinned(steps, parameters, cancel).await;
+        self.open_mut()?.pinned = None;
+        self.results.clear();
+        outcome
+    }
+
+    async fn run_pinned(
+        &mut self,
+        steps: &Steps,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        for step in &steps.steps {
+            let rows = match self.dispatch(step, parameters, cancel).await? {
+                Outcome::Rows { columns, schema, rows, .. } => {
+                    let fields =
+                        schema.fields().iter().zip(columns).map(|(field, of)| Field::clone(field).with_name(of.name));
+                    let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
+                    concat_batches(&schema, &rows.try_collect::<Vec<_>>().await?)?
+                }
+                _ => no_rows(None),
+            };
+            self.add_result(rows)?;
+        }
+        match self.dispatch(&steps.last, parameters, cancel).await? {
+            // The rows are read before the commit, so that their errors undo the steps.
+            Outcome::Rows { columns, schema, rows, tag } => {
+                let rows = ready(concat_batches(&schema, &rows.try_collect::<Vec<_>>().await?)?);
+                Ok(Outcome::Rows { columns, schema, rows, tag })
+            }
+            outcome => Ok(outcome),
+        }
+    }
+
+    pub(super) async fn describe_steps(
+        &mut self,
+        steps: &Steps,
+        known: &[Option<SqlType>],
+    ) -> Result<Described, SqlError> {
+        let described = async {
+            let mut known = known.to_vec();
+            for step in &steps.steps {
+                let (found, columns) = self.describe(step, &known).await?;
+                learn_all(&mut known, found);
+                self.add_result(no_rows(columns))?;
+            }
+            self.describe(&steps.last, &known).await
+        };
+        let described = described.await;
+        self.results.clear();
+        described
+    }
+
+    fn add_result(&mut self, rows: RecordBatch) -> Result<(), SqlError> {
+        self.results.push((step_name(self.results.len()), relation_of(rows)?));
+        Ok(())
+    }
+}
+
+/// An empty result. A step without RETURNING gets a column, since its name stays in the WITH clause.
+fn no_rows(columns: Option<Vec<OutputColumn>>) -> RecordBatch {
+    RecordBatch::new_empty(Arc::new(schema_of(&columns.unwrap_or_else(|| vec![text_column("no RETURNING")]))))
+}

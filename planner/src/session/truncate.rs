@@ -1,0 +1,94 @@
+//! TRUNCATE. Each chunk gets one deletion of all its rows, so the statement can be rolled back like a DELETE.
+
+use std::sync::Arc;
+
+use meridian_proto::catalog::Table;
+use meridian_proto::object::{ObjectKind, Sequence};
+use meridian_proto::role::Privileges;
+use tokio_util::sync::CancellationToken;
+
+use super::Session;
+use super::constraints::referring;
+use super::ddl::done;
+use super::workspace::path;
+use crate::error::SqlError;
+use crate::exec::catalog::StatementCatalog;
+use crate::outcome::Outcome;
+use crate::sql::statement::Name;
+
+impl Session {
+    pub(super) async fn truncate(
+        &mut self,
+        names: &[Name],
+        cascade: bool,
+        restarts: bool,
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        self.check_may_write("TRUNCATE TABLE")?;
+        let catalog = self.catalog_now(cancel).await?;
+        let tables = self.with_referring(names, cascade, &catalog)?;
+        for table in &tables {
+            catalog.check_table(table, Privileges::TRUNCATE)?;
+            self.lock_table(table.id, None, cancel).await?;
+            if self.keeps_snapshot() {
+                self.check_no_newer_rows(&path(table), cancel).await?;
+            }
+        }
+        self.empty_tables(&tables, cancel).await?;
+        for object in catalog.objects().iter().filter(|_| restarts) {
+            if let ObjectKind::Sequence(sequence) = &object.kind
+                && sequence.owner.is_some_and(|(owner, _)| tables.iter().any(|table| table.id == owner))
+            {
+                catalog.check_owner(object.oid, "sequence", &object.name)?;
+                self.restart_sequence(object, Sequence { next: Some(sequence.start), ..sequence.clone() }, &catalog)
+                    .await?;
+            }
+        }
+        Ok(done("TRUNCATE TABLE"))
+    }
+
+    pub(super) async fn empty_tables(
+        &mut self,
+        tables: &[Arc<Table>],
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let (stamp, transactions) = (self.moment(cancel).await?.stamp(), self.gateway.transactions.clone());
+        let writes = self.open_mut()?.writes.get_or_insert_with(|| transactions.begin());
+        for table in tables {
+            writes.empty(table, stamp, false).await?;
+        }
+        Ok(())
+    }
+
+    /// The named tables, and with CASCADE all that refer to them.
+    fn with_referring(
+        &mut self,
+        names: &[Name],
+        cascade: bool,
+        catalog: &StatementCatalog,
+    ) -> Result<Vec<Arc<Table>>, SqlError> {
+        let mut tables = names.iter().map(|name| catalog.target(name)).collect::<Result<Vec<_>, _>>()?;
+        let mut next = 0;
+        while let Some(table) = tables.get(next).cloned() {
+            next += 1;
+            for (other, _) in referring(catalog, table.id) {
+                if tables.iter().any(|listed| listed.id == other.id) {
+                    continue;
+                }
+                if !cascade {
+                    return Err(SqlError::unsupported(
+                        "cannot truncate a table referenced in a foreign key constraint",
+                    )
+                    .with_detail(format!("Table \"{}\" references \"{}\".", other.name, table.name))
+                    .with_hint(format!(
+                        "Truncate table \"{}\" at the same time, or use TRUNCATE ... CASCADE.",
+                        other.name
+                    )));
+                }
+                self.notice("NOTICE", "00000", format!("truncate cascades to table \"{}\"", other.name));
+                tables.extend(catalog.table(other.id));
+            }
+        }
+        Ok(tables)
+    }
+}

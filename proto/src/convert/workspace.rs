@@ -1,0 +1,100 @@
+//! Workspaces and their steps.
+
+use super::{ConvertError, convert_all, into_all, required};
+use crate::ids::{ChunkId, Incarnation, NodeId, TableId, Ts};
+use crate::wire;
+use crate::wire::workspace_step::Step;
+use crate::workspace::{Claim, Stages, Workspace, WorkspaceStep};
+
+impl From<Workspace> for wire::Workspace {
+    fn from(workspace: Workspace) -> Self {
+        Self {
+            oid: workspace.oid,
+            node: workspace.node.0,
+            incarnation: workspace.incarnation.0,
+            claims: into_all(workspace.claims),
+            prepared: into_all(workspace.prepared),
+            stages: workspace.stages.map(Into::into),
+            commit: workspace.commit.map(|commit| commit.0),
+        }
+    }
+}
+
+impl TryFrom<wire::Workspace> for Workspace {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Workspace) -> Result<Self, ConvertError> {
+        Ok(Self {
+            oid: wire.oid,
+            node: NodeId(wire.node),
+            incarnation: Incarnation(wire.incarnation),
+            claims: convert_all(wire.claims)?,
+            prepared: convert_all(wire.prepared)?,
+            stages: wire.stages.map(TryInto::try_into).transpose()?,
+            commit: wire.commit.map(Ts),
+        })
+    }
+}
+
+impl From<Claim> for wire::Claim {
+    fn from(claim: Claim) -> Self {
+        Self { table: claim.table.0, schema: Some(claim.schema.into()) }
+    }
+}
+
+impl TryFrom<wire::Claim> for Claim {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Claim) -> Result<Self, ConvertError> {
+        Ok(Self { table: TableId(wire.table), schema: required(wire.schema, "columns of a claim")?.try_into()? })
+    }
+}
+
+impl From<Stages> for wire::Stages {
+    fn from(stages: Stages) -> Self {
+        let wire::Transaction { producer, sequence } = stages.transaction.into();
+        let participants = stages.participants.iter().map(|chunk| chunk.0).collect();
+        Self { producer, sequence, holder: stages.holder.0, participants }
+    }
+}
+
+impl TryFrom<wire::Stages> for Stages {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Stages) -> Result<Self, ConvertError> {
+        Ok(Self {
+            transaction: wire::Transaction { producer: wire.producer, sequence: wire.sequence }.try_into()?,
+            holder: ChunkId(wire.holder),
+            participants: wire.participants.into_iter().map(ChunkId).collect(),
+        })
+    }
+}
+
+impl From<WorkspaceStep> for Step {
+    fn from(step: WorkspaceStep) -> Self {
+        match step {
+            WorkspaceStep::Claim(claim) => Self::Claim(claim.into()),
+            WorkspaceStep::Prepare { commands, stages } => {
+                Self::Prepare(wire::PrepareWorkspace { commands: into_all(commands), stages: stages.map(Into::into) })
+            }
+            WorkspaceStep::Commit(commit) => Self::Commit(commit.0),
+            WorkspaceStep::Close { is_resolved } => Self::Close(is_resolved),
+        }
+    }
+}
+
+impl TryFrom<Step> for WorkspaceStep {
+    type Error = ConvertError;
+
+    fn try_from(wire: Step) -> Result<Self, ConvertError> {
+        Ok(match wire {
+            Step::Claim(claim) => Self::Claim(claim.try_into()?),
+            Step::Prepare(prepare) => Self::Prepare {
+                commands: convert_all(prepare.commands)?,
+                stages: prepare.stages.map(TryInto::try_into).transpose()?,
+            },
+            Step::Commit(commit) => Self::Commit(Ts(commit)),
+            Step::Close(is_resolved) => Self::Close { is_resolved },
+        })
+    }
+}

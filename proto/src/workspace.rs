@@ -1,0 +1,83 @@
+//! Workspaces: the part of the catalog that belongs to one transaction or session (R16).
+//!
+//! A workspace has a private SQL schema for new tables, and claims existing tables whose columns are changing. At
+//! COMMIT it holds the transaction's DDL like a stage, until the decision holder has decided.
+
+use crate::command::Command;
+use crate::ids::{ChunkId, Incarnation, NodeId, TableId, TransactionId, Ts};
+use crate::schema::TableSchema;
+
+/// Start of the name of every private SQL schema. PostgreSQL's tools skip schemas with such names.
+const PRIVATE_PREFIX: &str = "pg_temp_";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Workspace {
+    pub oid: u32,
+    /// Access node of the owner. Other nodes end the workspace once this incarnation is gone.
+    pub node: NodeId,
+    pub incarnation: Incarnation,
+    pub claims: Vec<Claim>,
+    /// DDL that waits for the decision. The catalog refuses every change that would make this DDL fail.
+    pub prepared: Vec<Command>,
+    /// The transaction's rows; `None` until the workspace is prepared.
+    pub stages: Option<Stages>,
+    /// Commit timestamp of the rows, once the DDL is applied.
+    pub commit: Option<Ts>,
+}
+
+/// The columns that data nodes store for a table while a transaction changes it. The table itself has another schema
+/// version, so data nodes refuse the statements of everybody else (R17).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Claim {
+    pub table: TableId,
+    pub schema: TableSchema,
+}
+
+/// The chunks in which a transaction has staged rows.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Stages {
+    pub transaction: TransactionId,
+    pub holder: ChunkId,
+    pub participants: Vec<ChunkId>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum WorkspaceStep {
+    /// Sets the stored columns of a table. The claim carries the schema version that it replaces.
+    Claim(Claim),
+    /// Keeps the DDL for the decision. Without stages there is no decision, and the DDL is applied at once.
+    Prepare { commands: Vec<Command>, stages: Option<Stages> },
+    /// Applies the prepared DDL. Idempotent.
+    Commit(Ts),
+    /// Drops the private schema and releases the claims. Idempotent.
+    Close {
+        /// Whether the transaction was aborted, or all participants have logged its commit. A prepared workspace is
+        /// not closed otherwise.
+        is_resolved: bool,
+    },
+}
+
+impl Workspace {
+    #[must_use]
+    pub fn claim(&self, table: TableId) -> Option<&Claim> {
+        self.claims.iter().find(|claim| claim.table == table)
+    }
+
+    /// The stages whose decision the workspace waits for.
+    #[must_use]
+    pub fn in_doubt(&self) -> Option<&Stages> {
+        self.stages.as_ref().filter(|_| self.commit.is_none())
+    }
+}
+
+/// Name of a workspace's SQL schema.
+#[must_use]
+pub fn private_namespace(workspace: u32) -> String {
+    format!("{PRIVATE_PREFIX}{workspace}")
+}
+
+/// The workspace that an SQL schema belongs to, if it is private.
+#[must_use]
+pub fn workspace_of(namespace: &str) -> Option<u32> {
+    namespace.strip_prefix(PRIVATE_PREFIX)?.parse().ok()
+}
