@@ -5,7 +5,7 @@
 //! more of them, and others; `RANDOM_TABLES=1` prints the statements that make the tables.
 
 mod answers;
-mod choices;
+pub mod choices;
 mod expressions;
 mod select;
 mod tables;

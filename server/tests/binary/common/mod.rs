@@ -11,6 +11,7 @@ mod proxy;
 mod raw_client;
 mod small_disk;
 mod sql;
+mod twins;
 
 pub use certs::{Certs, assert_refused, log_in};
 pub use cluster::Cluster;
@@ -23,6 +24,7 @@ pub use proxy::Proxy;
 pub use raw_client::{RawClient, Unread};
 pub use small_disk::SmallDisk;
 pub use sql::{Sql, error_of, sqlstate_of};
+pub use twins::Twins;
 
 use std::time::Duration;
 

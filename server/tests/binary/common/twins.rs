@@ -1,0 +1,73 @@
+//! One session with Meridian and one with PostgreSQL, which get the same statements.
+
+use tokio_postgres::SimpleQueryMessage;
+
+use super::{Sql, error_of, sqlstate_of};
+
+pub struct Twins {
+    pub ours: Sql,
+    pub theirs: Sql,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub enum Answer {
+    /// The number in the command tag, and the rows. Without ORDER BY they are sorted.
+    Done(u64, Vec<String>),
+    /// The SQLSTATE. For a violated constraint also the message, the detail and the constraint's name.
+    Failed(String, Option<String>),
+}
+
+impl Answer {
+    pub fn sqlstate(&self) -> Option<&str> {
+        match self {
+            Self::Done(..) => None,
+            Self::Failed(sqlstate, _) => Some(sqlstate),
+        }
+    }
+}
+
+impl Twins {
+    /// Meridian's answer and PostgreSQL's.
+    pub async fn ask(&self, statement: &str) -> (Answer, Answer) {
+        tokio::join!(answer(&self.ours, statement), answer(&self.theirs, statement))
+    }
+
+    /// Compresses all rows of Meridian's hypertables that have compression enabled.
+    pub async fn compress(&self) {
+        let tables = "SELECT hypertable_schema || '.' || hypertable_name FROM timescaledb_information.hypertables WHERE compression_enabled";
+        for table in self.ours.rows(tables).await {
+            for function in ["decompress_chunk", "compress_chunk"] {
+                self.ours.run(&format!("SELECT {function}(chunk, true) FROM show_chunks('{table}') chunk")).await;
+            }
+        }
+    }
+}
+
+async fn answer(sql: &Sql, statement: &str) -> Answer {
+    let messages = match sql.client.simple_query(statement).await {
+        Ok(messages) => messages,
+        Err(error) => {
+            let sqlstate = sqlstate_of(&error);
+            assert!(!["", "XX000", "08P01"].contains(&sqlstate.as_str()), "{statement}: {}", error_of(&error));
+            let violation = error.as_db_error().filter(|_| sqlstate.starts_with("23"));
+            return Answer::Failed(
+                sqlstate,
+                violation.map(|of| format!("{} {:?} {:?}", of.message(), of.detail(), of.constraint())),
+            );
+        }
+    };
+    let (mut count, mut rows) = (0, Vec::new());
+    for message in messages {
+        match message {
+            SimpleQueryMessage::Row(row) => {
+                rows.push((0..row.len()).map(|at| row.get(at).unwrap_or("-")).collect::<Vec<_>>().join("|"))
+            }
+            SimpleQueryMessage::CommandComplete(number) => count = number,
+            _ => {}
+        }
+    }
+    if !statement.contains("ORDER BY") {
+        rows.sort();
+    }
+    Answer::Done(count, rows)
+}

@@ -1,0 +1,65 @@
+//! The SQL files of `scenarios/`, each line answered as PostgreSQL 15 answers it.
+//!
+//! A line must succeed unless it ends with `-- fails`. A line that starts with `--!` goes to Meridian alone.
+
+use std::path::Path;
+
+use crate::common::{Cluster, Node, Postgres, Sql, Twins};
+
+#[tokio::test]
+async fn one_node_with_fresh_chunks() {
+    run_all(Node::start().sql_port(), false).await;
+}
+
+#[tokio::test]
+async fn one_node_with_compressed_chunks() {
+    run_all(Node::start().sql_port(), true).await;
+}
+
+#[tokio::test]
+async fn three_nodes_with_fresh_chunks() {
+    run_all(Cluster::start(1, 3).access[0].sql_port(), false).await;
+}
+
+#[tokio::test]
+async fn three_nodes_with_compressed_chunks() {
+    run_all(Cluster::start(1, 3).access[0].sql_port(), true).await;
+}
+
+async fn run_all(port: u16, compresses: bool) {
+    let postgres = Postgres::start();
+    let mut differences = Vec::new();
+    for file in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/binary/scenarios")).unwrap() {
+        let path = file.unwrap().path();
+        let text = std::fs::read_to_string(&path).unwrap();
+        if !compresses || text.contains("timescaledb.compress") {
+            let twins = Twins { ours: Sql::connect(port).await, theirs: postgres.connect().await };
+            differences
+                .extend(run(&twins, &text, compresses).await.iter().map(|line| format!("{}:{line}", path.display())));
+        }
+    }
+    assert!(differences.is_empty(), "{}", differences.join("\n"));
+}
+
+async fn run(twins: &Twins, text: &str, compresses: bool) -> Vec<String> {
+    let (mut differences, mut is_in_block) = (Vec::new(), false);
+    let lines =
+        ["CREATE SCHEMA s; SET search_path = s"].into_iter().chain(text.lines()).chain(["DROP SCHEMA s CASCADE"]);
+    for (number, line) in lines.enumerate() {
+        if let Some(statement) = line.strip_prefix("--!") {
+            twins.ours.run(statement).await;
+        }
+        if line.is_empty() || line.starts_with("--") {
+            continue;
+        }
+        let (ours, theirs) = twins.ask(line).await;
+        if ours != theirs || ours.sqlstate().is_some() != line.ends_with("-- fails") {
+            differences.push(format!("{number}: {line}\n  Meridian:   {ours:?}\n  PostgreSQL: {theirs:?}"));
+        }
+        is_in_block = line.starts_with("BEGIN") || is_in_block && !["COMMIT;", "ROLLBACK;"].contains(&line);
+        if compresses && !is_in_block && ours.sqlstate().is_none() && !line.starts_with("SELECT") {
+            twins.compress().await;
+        }
+    }
+    differences
+}

@@ -1,0 +1,44 @@
+-- Keys, checks, foreign keys and generated columns, with their errors.
+CREATE TABLE d (id int PRIMARY KEY, name varchar(5) NOT NULL UNIQUE, parent int REFERENCES d ON DELETE CASCADE ON UPDATE CASCADE);
+CREATE TABLE m (time int, device int REFERENCES d ON DELETE CASCADE ON UPDATE CASCADE, spare int REFERENCES d ON DELETE SET NULL, v float8 CONSTRAINT positive CHECK (v > 0), PRIMARY KEY (time, device));
+--! SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 10);
+--! ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');
+INSERT INTO d VALUES (1, 'a', NULL), (2, 'b', 1), (3, 'c', 2), (4, 'd', NULL), (5, 'e', NULL);
+INSERT INTO d VALUES (1, 'x', NULL); -- fails
+INSERT INTO d VALUES (7, 'x', NULL), (8, 'x', NULL); -- fails
+INSERT INTO d VALUES (7, NULL, NULL); -- fails
+INSERT INTO d VALUES (7, 'too long', NULL); -- fails
+INSERT INTO d VALUES (7, 'x', 9); -- fails
+INSERT INTO m SELECT t, 1 + t % 4, 5 - t % 3, t FROM generate_series(1, 19) t;
+INSERT INTO m VALUES (1, 2, NULL, 1); -- fails
+INSERT INTO m VALUES (1, 9, NULL, 1); -- fails
+INSERT INTO m VALUES (1, 3, NULL, -1); -- fails
+INSERT INTO m VALUES (1, NULL, NULL, 1); -- fails
+UPDATE m SET time = 5 WHERE time = 1; -- fails
+UPDATE d SET id = 50 WHERE id = 5; -- fails
+UPDATE d SET id = 10 WHERE id = 1;
+DELETE FROM d WHERE id = 2;
+SELECT * FROM d;
+SELECT * FROM m;
+TRUNCATE d; -- fails
+DROP TABLE d; -- fails
+CREATE TABLE r (d int REFERENCES d ON DELETE RESTRICT, c int REFERENCES d ON DELETE CASCADE);
+INSERT INTO r VALUES (4, NULL), (NULL, 5), (NULL, 5);
+DELETE FROM d WHERE id = 4; -- fails
+DELETE FROM d WHERE id = 5;
+SELECT * FROM r;
+TRUNCATE d CASCADE;
+SELECT count(*), min(time), max(v) FROM m;
+CREATE TABLE g (id int GENERATED ALWAYS AS IDENTITY, n bigserial, a int DEFAULT 2 + 3, b int GENERATED ALWAYS AS (a * 2) STORED UNIQUE);
+INSERT INTO g DEFAULT VALUES RETURNING *;
+INSERT INTO g VALUES (DEFAULT, DEFAULT, 1), (DEFAULT, DEFAULT, 2) RETURNING *;
+INSERT INTO g (id, a) OVERRIDING SYSTEM VALUE VALUES (70, 7) RETURNING id, n;
+INSERT INTO g SELECT 1; -- fails
+UPDATE g SET id = 1; -- fails
+UPDATE g SET b = 1; -- fails
+UPDATE g SET a = 2 WHERE a = 1; -- fails
+BEGIN;
+TRUNCATE g, r RESTART IDENTITY;
+INSERT INTO g DEFAULT VALUES RETURNING *;
+COMMIT;
+INSERT INTO g (a) VALUES (1) RETURNING *;
