@@ -8,6 +8,7 @@ use futures::SinkExt;
 use futures::future::try_join_all;
 use tokio_postgres::{Client, NoTls};
 
+use crate::drivers;
 use crate::report::Figure;
 use crate::tsbs::{Generator, METRICS, Workload};
 
@@ -19,8 +20,28 @@ const COPY_MESSAGE_BYTES: usize = 64 << 10;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum Method {
+    /// COPY of CSV.
     Copy,
+    /// INSERT with many rows of VALUES.
     Insert,
+    /// A prepared INSERT of one row, each answer awaited, in transactions.
+    Prepared,
+    /// The same without waiting for answers, as JDBC's batches and psycopg's `executemany`.
+    Pipeline,
+    /// Binary COPY in a transaction, as Telegraf.
+    Telegraf,
+}
+
+impl Method {
+    /// The rows that clients usually put in one batch; 0 for all.
+    #[must_use]
+    pub fn batch_rows(self) -> usize {
+        match self {
+            Self::Copy => 0,
+            Self::Prepared => 100,
+            Self::Insert | Self::Pipeline | Self::Telegraf => 1000,
+        }
+    }
 }
 
 #[derive(Clone, Debug)]
@@ -29,10 +50,12 @@ pub struct Ingest {
     pub workload: Workload,
     pub method: Method,
     pub connections: usize,
-    /// Rows in one statement. For COPY, 0 means all rows of a connection.
+    /// Rows in one transaction. For COPY, 0 means all rows of a connection.
     pub batch_rows: usize,
     /// Whether to create a plain table, for servers without hypertables.
     pub plain: bool,
+    /// Whether the table has a primary key.
+    pub key: bool,
 }
 
 /// The statements of one connection, each as the messages to send.
@@ -49,8 +72,8 @@ pub async fn run(ingest: &Ingest) -> Result<Vec<Figure>, Error> {
         clients.push(connect(&ingest.url).await?);
     }
     let started = Instant::now();
-    let method = ingest.method;
-    let loads = clients.into_iter().zip(scripts).map(|(client, script)| send(client, script, method));
+
+    let loads = clients.into_iter().zip(scripts).map(|(client, script)| send(client, script, ingest));
     let latencies: Vec<f64> = try_join_all(loads).await?.concat();
     let seconds = started.elapsed().as_secs_f64();
     let rows = ingest.workload.rows();
@@ -85,9 +108,13 @@ pub async fn connect(url: &str) -> Result<Client, Error> {
     Ok(client)
 }
 
-async fn prepare(client: &Client, ingest: &Ingest) -> Result<(), Error> {
+/// Creates the table anew.
+pub async fn prepare(client: &Client, ingest: &Ingest) -> Result<(), Error> {
     client.batch_execute("DROP TABLE IF EXISTS cpu").await?;
     client.batch_execute(&ingest.workload.create_table()).await?;
+    if ingest.key {
+        client.batch_execute("ALTER TABLE cpu ADD PRIMARY KEY (hostname, time)").await?;
+    }
     if !ingest.plain {
         client.simple_query("SELECT create_hypertable('cpu', 'time', 'hostname', 16)").await?;
     }
@@ -104,6 +131,9 @@ fn scripts(ingest: &Ingest) -> Vec<Script> {
         let statement = match ingest.method {
             Method::Copy => copy_messages(&mut generator, batch_rows),
             Method::Insert => insert_message(&mut generator, batch_rows),
+            Method::Prepared => drivers::executions(&mut generator, batch_rows, 1),
+            Method::Pipeline => drivers::executions(&mut generator, batch_rows, drivers::PIPELINE_ROWS),
+            Method::Telegraf => drivers::binary_copy(&mut generator, batch_rows),
         };
         if statement.is_empty() {
             return scripts;
@@ -138,26 +168,35 @@ fn insert_message(generator: &mut Generator, rows: usize) -> Vec<Bytes> {
 }
 
 /// Sends the statements. Returns the latency of each in milliseconds.
-async fn send(client: Client, script: Script, method: Method) -> Result<Vec<f64>, Error> {
+async fn send(client: Client, script: Script, ingest: &Ingest) -> Result<Vec<f64>, Error> {
+    if matches!(ingest.method, Method::Prepared | Method::Pipeline) {
+        let url = ingest.url.clone();
+        return tokio::task::spawn_blocking(move || drivers::send_executions(&url, &script)).await?;
+    }
     let mut latencies = Vec::with_capacity(script.len());
     for statement in script {
         let started = Instant::now();
-        match method {
-            Method::Copy => {
-                let sink = client.copy_in("COPY cpu FROM STDIN WITH (FORMAT csv)").await?;
-                futures::pin_mut!(sink);
-                for message in statement {
-                    sink.feed(message).await?;
-                }
-                sink.finish().await?;
+        match ingest.method {
+            Method::Copy => copy(&client, "csv", statement).await?,
+            Method::Telegraf => {
+                client.batch_execute("BEGIN").await?;
+                copy(&client, "binary", statement).await?;
+                client.batch_execute("COMMIT").await?;
             }
-            Method::Insert => {
-                for message in statement {
-                    client.batch_execute(std::str::from_utf8(&message)?).await?;
-                }
-            }
+            _ => client.batch_execute(std::str::from_utf8(&statement[0])?).await?,
         }
         latencies.push(started.elapsed().as_secs_f64() * 1e3);
     }
     Ok(latencies)
+}
+
+/// Sends the messages as one COPY.
+pub async fn copy(client: &Client, format: &str, messages: impl IntoIterator<Item = Bytes>) -> Result<(), Error> {
+    let sink = client.copy_in(&format!("COPY cpu FROM STDIN WITH (FORMAT {format})")).await?;
+    futures::pin_mut!(sink);
+    for message in messages {
+        sink.feed(message).await?;
+    }
+    sink.finish().await?;
+    Ok(())
 }

@@ -2,13 +2,16 @@
 //!
 //! `tsbs` generates the rows, `ingest` loads them, `compress` compresses them, and `queries` reads them. `mixed` loads
 //! and reads at the same time. `planning` measures the phases of a small statement, and `process` an idle node.
+//! `drivers` has the messages of drivers, and `changes` measures single rows, DELETE and a long COPY.
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
 
 pub mod digest;
 pub mod report;
 pub mod tsbs;
 
+pub mod changes;
 pub mod compress;
+pub mod drivers;
 pub mod ingest;
 pub mod mixed;
 pub mod planning;

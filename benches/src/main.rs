@@ -10,7 +10,7 @@ use benches::engine;
 use benches::ingest::{Error, Ingest, Method};
 use benches::mixed::Mixed;
 use benches::tsbs::{Generator, Workload};
-use benches::{compress, ingest, mixed, planning, process, queries, report};
+use benches::{changes, compress, ingest, mixed, planning, process, queries, report};
 use clap::{Args, Parser, Subcommand};
 use tokio::runtime::{Builder, Runtime};
 
@@ -33,12 +33,25 @@ enum Command {
         method: Method,
         #[arg(long, default_value_t = 1)]
         connections: usize,
-        /// Rows of one statement; 0: one COPY per connection.
+        /// Rows of one transaction; 0: what is usual for the method, for COPY all.
         #[arg(long, default_value_t = 0)]
         batch_rows: usize,
         /// Make a plain table, for servers without hypertables.
         #[arg(long)]
         plain: bool,
+        /// Give the table a primary key.
+        #[arg(long)]
+        key: bool,
+    },
+    /// Loads the workload by one COPY, compresses it, deletes 1 % of it, and inserts single rows.
+    Changes {
+        #[command(flatten)]
+        server: Server,
+        #[command(flatten)]
+        shape: Shape,
+        /// A process of the server, whose peak memory after the COPY is printed. May be repeated.
+        #[arg(long)]
+        pid: Vec<u32>,
     },
     /// Runs the query set on what `ingest` loaded (same hosts, hours and seed).
     Queries {
@@ -221,17 +234,19 @@ fn runtime_for(command: &Command) -> std::io::Result<Runtime> {
 
 async fn run(command: Command) -> Result<(), Error> {
     match command {
-        Command::Ingest { server, shape, method, connections, batch_rows, plain } => {
-            // An INSERT with all rows would be a single message. Drivers usually send 1000 rows.
-            let batch_rows = if method == Method::Insert && batch_rows == 0 { 1000 } else { batch_rows };
+        Command::Ingest { server, shape, method, connections, batch_rows, plain, key } => {
+            let batch_rows = if batch_rows == 0 { method.batch_rows() } else { batch_rows };
             let workload = shape.workload();
             let connections = connections.max(1);
-            let ingest = Ingest { url: server.url, workload, method, connections, batch_rows, plain };
+            let ingest = Ingest { url: server.url, workload, method, connections, batch_rows, plain, key };
             report::print(&ingest::run(&ingest).await?, server.json);
         }
         Command::Queries { server, shape, runs, only } => {
             let figures = queries::run(&server.url, shape.workload(), runs.max(1), only.as_deref())?;
             report::print(&figures, server.json);
+        }
+        Command::Changes { server, shape, pid } => {
+            report::print(&changes::run(&server.url, shape.workload(), &pid).await?, server.json);
         }
         Command::Compress { server } => {
             let client = ingest::connect(&server.url).await?;

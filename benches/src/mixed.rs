@@ -54,8 +54,15 @@ struct Due {
 /// Loads the table, runs the three phases, and checks that no row is missing.
 pub async fn run(mixed: &Mixed) -> Result<Vec<Figure>, Error> {
     let workload = Workload { decimals: DECIMALS, ..mixed.workload };
-    let load =
-        Ingest { url: mixed.url.clone(), workload, method: Method::Copy, connections: 1, batch_rows: 0, plain: false };
+    let load = Ingest {
+        url: mixed.url.clone(),
+        workload,
+        method: Method::Copy,
+        connections: 1,
+        batch_rows: 0,
+        plain: false,
+        key: false,
+    };
     ingest::run(&load).await?;
     let control = connect(&mixed.url).await?;
     if mixed.compress {

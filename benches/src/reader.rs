@@ -94,6 +94,12 @@ impl Reader {
         Ok((started.elapsed(), rows))
     }
 
+    /// Sends messages that end with a Sync, and reads their answers.
+    pub fn exchange(&mut self, messages: &[u8]) -> Result<(), Error> {
+        self.stream.write_all(messages)?;
+        self.until_ready().map(drop)
+    }
+
     /// Reads until the server is ready for the next statement. Returns the number of rows.
     fn until_ready(&mut self) -> Result<usize, Error> {
         let (mut rows, mut failure) = (0, None);

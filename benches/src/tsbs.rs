@@ -115,6 +115,12 @@ impl Generator {
         Self { workload, hosts, step, host: 0 }
     }
 
+    /// The step of the next row.
+    #[must_use]
+    pub fn step(&self) -> u64 {
+        self.step
+    }
+
     /// Appends up to `rows` rows to `csv`. Returns their number, 0 at the end.
     pub fn csv(&mut self, rows: usize, csv: &mut String) -> usize {
         self.write(rows, csv, |time, host, decimals, csv| {

@@ -36,6 +36,16 @@ fn ingest_and_queries_measure_a_node() {
 }
 
 #[test]
+fn the_ways_of_drivers_and_changes_are_measured() {
+    let node = benches::process::TestNode::start().unwrap();
+    let shape = ["--url", &node.url(), "--hosts", "3", "--hours", "1"];
+    for method in [&["prepared"][..], &["pipeline"], &["telegraf", "--key"]] {
+        assert_eq!(value(&figures(&[&["ingest", "--method"], method, &shape].concat()), "rows"), 1080.0);
+    }
+    assert!(value(&figures(&[&["changes"], &shape[..]].concat()), "single-row INSERT p50") > 0.0);
+}
+
+#[test]
 fn statements_of_others_are_timed_one_by_one() {
     let node = benches::process::TestNode::start().unwrap();
     let timed = |statements: &str| {
