@@ -22,7 +22,7 @@ mod ddl;
 mod definitions;
 mod dialect;
 pub(crate) mod enums;
-mod hypertable;
+pub(crate) mod hypertable;
 pub(crate) mod insert_values;
 pub(crate) mod names;
 pub(crate) mod positions;

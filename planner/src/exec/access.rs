@@ -133,7 +133,8 @@ pub(crate) fn role_id(view: &CatalogView, name: &str) -> Result<RoleId, SqlError
 /// The owner and all grants as texts, in PostgreSQL's form of `aclitem`. `None` if nobody has changed them.
 pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -> Option<Vec<String>> {
     let access = view.access(object);
-    if *access == Access::initial(object) {
+    // Without a list, pg_dump would take USAGE on `public` for revoked.
+    if *access == Access::initial(object) && object != PUBLIC_SCHEMA_OID {
         return None;
     }
     let name = |role| role_name(view, role).unwrap_or_default();

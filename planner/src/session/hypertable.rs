@@ -2,7 +2,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray, Int32Array, RecordBatch, StringArray};
+use arrow::array::{ArrayRef, AsArray, BooleanArray, Int32Array, RecordBatch, StringArray};
+use arrow::datatypes::Int64Type;
 use meridian_client::cluster::{CatalogView, Sealed};
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
@@ -19,6 +20,8 @@ use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::stream::{check, ready};
 use crate::outcome::{Outcome, record_field};
+use crate::sql::hypertable::partition_count;
+use crate::sql::parse::parse_query_text;
 use crate::sql::statement::{ChunkInterval, HypertableCall};
 
 /// Sealed chunks with their epochs.
@@ -28,12 +31,29 @@ type Seals = Vec<(ChunkId, Epoch)>;
 const SEAL_TRIES_MAX: u32 = 5;
 
 impl Session {
+    /// Runs the query for the number of partitions, if the call has one.
+    async fn with_partitions(
+        &mut self,
+        mut call: HypertableCall,
+        cancel: &CancellationToken,
+    ) -> Result<HypertableCall, SqlError> {
+        if let (Some(query), Some((_, partitions))) = (&call.partitions_query, call.space.first_mut()) {
+            let query = parse_query_text(query)?;
+            let planned = Box::pin(self.plan_query(&query, &[], cancel)).await?;
+            let rows = self.all_rows(planned.plan, cancel).await?;
+            let count = rows.column(0).as_primitive::<Int64Type>().iter().flatten().next();
+            *partitions = count.map(partition_count).transpose()?;
+        }
+        Ok(call)
+    }
+
     pub(super) async fn create_hypertable(
         &mut self,
         call: &HypertableCall,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(call.function)?;
+        let call = &self.with_partitions(call.clone(), cancel).await?;
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
         let table = catalog.target(&call.table)?;

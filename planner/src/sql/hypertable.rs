@@ -123,7 +123,21 @@ fn is_generalized(args: &[FunctionArg]) -> bool {
 fn parse_call(function: &'static str, as_table: bool, args: &[FunctionArg]) -> Result<HypertableCall, SqlError> {
     let generalized = is_generalized(args);
     let names: &[&'static str] = if generalized { &GENERALIZED } else { &CLASSIC };
-    Arguments::read(function, names, args)?.finish(as_table, generalized)
+    let computed = |arg: &FunctionArg| {
+        let is_partitions = !generalized && argument_name(arg).as_deref() == Some("number_partitions");
+        argument_expr(arg)
+            .filter(|expr| is_partitions && evaluate(expr).is_err())
+            .map(|expr| format!("SELECT ({expr})::bigint"))
+    };
+    // One partition stands in until the session has run the query.
+    let one = FunctionArg::Named {
+        name: ast::Ident::new("number_partitions"),
+        arg: FunctionArgExpr::Expr(Expr::value(Value::Number("1".to_owned(), false))),
+        operator: ast::FunctionArgOperator::RightArrow,
+    };
+    let constants: Vec<_> = args.iter().map(|arg| if computed(arg).is_some() { &one } else { arg }).cloned().collect();
+    let call = Arguments::read(function, names, &constants)?.finish(as_table, generalized)?;
+    Ok(HypertableCall { partitions_query: args.iter().find_map(computed), ..call })
 }
 
 fn parse_space_call(adds: bool, as_table: bool, args: &[FunctionArg]) -> Result<SpaceCall, SqlError> {
@@ -247,6 +261,7 @@ impl Arguments {
     fn finish(mut self, as_table: bool, generalized: bool) -> Result<HypertableCall, SqlError> {
         let relation = self.text("relation")?.ok_or_else(|| SqlError::new("22023", "relation cannot be NULL"))?;
         let mut call = HypertableCall {
+            partitions_query: None,
             function: self.function,
             as_table,
             generalized,
@@ -365,7 +380,7 @@ impl Arguments {
     }
 }
 
-fn partition_count(count: i64) -> Result<u32, SqlError> {
+pub(crate) fn partition_count(count: i64) -> Result<u32, SqlError> {
     match u32::try_from(count) {
         Ok(count @ 1..=32767) => Ok(count),
         _ => Err(SqlError::new("22023", "invalid number of partitions: must be between 1 and 32767")),

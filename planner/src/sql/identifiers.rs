@@ -15,7 +15,7 @@ use datafusion::logical_expr::expr::Cast;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{
-    ColumnarValue, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, ReturnFieldArgs, ScalarFunctionArgs,
+    ColumnarValue, Distinct, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, ReturnFieldArgs, ScalarFunctionArgs,
     ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::optimizer::AnalyzerRule;
@@ -125,9 +125,15 @@ pub(super) fn write_out(plan: LogicalPlan, objects: &Arc<dyn Objects>) -> Result
         return Ok(plan);
     }
     let schema = Arc::clone(plan.schema());
-    let columns = schema.iter().map(|(qualifier, field)| {
+    let first = Arc::clone(first_branch(&plan).schema());
+    let columns = schema.iter().zip(first.fields()).map(|((qualifier, field), first)| {
         let column = Expr::Column(Column::from((qualifier, field)));
         match wanted(field) {
+            // A union of oid and regclass is an oid.
+            Some(_) if CatalogType::of_field(first) == Some(CatalogType::Oid) => {
+                let oid = Cast { expr: Box::new(column), field: Arc::new(CatalogType::Oid.field(field.name(), true)) };
+                Expr::Cast(oid).alias_qualified(qualifier.cloned(), field.name())
+            }
             Some(catalog_type) => {
                 let shown = call(objects, Direction::Show, catalog_type, column);
                 shown.alias_qualified(qualifier.cloned(), field.name())
@@ -136,6 +142,16 @@ pub(super) fn write_out(plan: LogicalPlan, objects: &Arc<dyn Objects>) -> Result
         }
     });
     LogicalPlanBuilder::from(plan).project(columns)?.build()
+}
+
+fn first_branch(plan: &LogicalPlan) -> &LogicalPlan {
+    match plan {
+        LogicalPlan::Union(_)
+        | LogicalPlan::Sort(_)
+        | LogicalPlan::Limit(_)
+        | LogicalPlan::Distinct(Distinct::All(_)) => first_branch(plan.inputs()[0]),
+        _ => plan,
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

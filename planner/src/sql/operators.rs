@@ -20,7 +20,7 @@ use meridian_proto::SqlType;
 use super::catalog_types::CatalogType;
 use super::enums::Enums;
 use super::environment::Environment;
-use super::errors::{external, no_arithmetic};
+use super::errors::{external, is_field_access, no_arithmetic};
 use super::functions::called;
 use super::functions::convert::constant;
 use super::functions::untyped::as_double;
@@ -68,12 +68,23 @@ impl ExprPlanner for Operators {
         }
         let expr = type_parameter(expr, schema);
         let (Ok(left), Ok(right)) = (expr.left.get_type(schema), expr.right.get_type(schema)) else {
+            let mut errors = [&expr.left, &expr.right].into_iter().filter_map(|side| side.get_type(schema).err());
+            if let Some(error) = errors.find(is_field_access) {
+                return Err(error);
+            }
             // A parameter without a type later gets the type of the other side.
             return Ok(match operator_of(&expr.op) {
                 Some(op) if is_distinct(op) => PlannerResult::Planned(binary(expr.left, op, expr.right)),
                 _ => PlannerResult::Original(expr),
             });
         };
+        let is_uuid = |data_type: &DataType| *data_type == SqlType::Uuid.arrow();
+        if expr.op == BinaryOperator::StringConcat
+            && (is_uuid(&left) && right.is_string() || left.is_string() && is_uuid(&right))
+        {
+            let (left, right) = (cast(expr.left, DataType::Utf8), cast(expr.right, DataType::Utf8));
+            return Ok(PlannerResult::Planned(binary(left, Operator::StringConcat, right)));
+        }
         let expr = self.type_literals(expr, &left, &right, schema)?;
         let (left, right) = (expr.left.get_type(schema)?, expr.right.get_type(schema)?);
         let (expr, left, right) = beside_others(expr, left, right, schema)?;

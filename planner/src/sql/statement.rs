@@ -440,6 +440,8 @@ pub struct HypertableCall {
     pub time_column: String,
     /// Columns for partitioning by hash, each with its number of partitions if that was given.
     pub space: Vec<(String, Option<u32>)>,
+    /// Query for the number of partitions, if the argument is no constant. Telegraf counts the data nodes there.
+    pub partitions_query: Option<String>,
     pub interval: Option<ChunkInterval>,
     pub replication_factor: Option<i64>,
     pub data_nodes: Vec<String>,

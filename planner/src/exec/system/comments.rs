@@ -1,6 +1,6 @@
 //! Comments of users, as `pg_description` and its functions show them.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
 use meridian_proto::constraint::ConstraintKind;
 use meridian_proto::object::ObjectKind;
@@ -30,7 +30,7 @@ pub(super) fn rows(catalog: &StatementCatalog) -> Vec<Named> {
             ("description", text.into()),
         ])
     };
-    catalog.comments().into_iter().filter_map(row).collect()
+    all(catalog).into_iter().filter_map(row).collect()
 }
 
 /// The comment of an object, or of its column with this number from 1.
@@ -40,7 +40,14 @@ pub(super) fn text(catalog: &StatementCatalog, oid: u32, number: i64) -> Option<
         Some(table) => table.schema.columns.get(usize::from(number) - 1)?.id,
         None => ColumnId(number),
     };
-    catalog.comments().get(&(oid, column)).copied()
+    all(catalog).get(&(oid, column)).copied()
+}
+
+/// All comments. pg_dump expects PostgreSQL's own on the schema `public`.
+fn all(catalog: &StatementCatalog) -> BTreeMap<(u32, ColumnId), &str> {
+    let mut all = catalog.comments();
+    all.entry((PUBLIC_SCHEMA_OID, ColumnId(0))).or_insert("standard public schema");
+    all
 }
 
 fn classes(catalog: &StatementCatalog) -> HashMap<u32, u32> {

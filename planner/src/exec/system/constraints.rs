@@ -68,7 +68,7 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
 
 /// `pg_get_constraintdef`
 pub(super) fn definition(catalog: &StatementCatalog, oid: u32) -> Option<String> {
-    found(catalog, oid, |held| held.definition())
+    found(catalog, oid, |held| held.definition(catalog))
 }
 
 /// `pg_get_indexdef`; `column`: the name of that one alone, counted from 1.
@@ -127,7 +127,7 @@ impl Held<'_> {
     }
 
     /// `None` for an index that is no constraint.
-    fn definition(&self) -> Option<String> {
+    fn definition(&self, catalog: &StatementCatalog) -> Option<String> {
         let columns = self.column_names(&self.constraint.columns).join(", ");
         Some(match &self.constraint.kind {
             ConstraintKind::Key(key) if key.is_index => return None,
@@ -139,7 +139,7 @@ impl Held<'_> {
                 let other = self.other(foreign.table)?;
                 let referred: Vec<_> =
                     names(other, &foreign.columns).iter().map(|name| quote_identifier(name)).collect();
-                let name = if other.namespace == crate::exec::catalog::PUBLIC {
+                let name = if catalog.searches(&other.namespace) {
                     quote_identifier(&other.name)
                 } else {
                     format!("{}.{}", quote_identifier(&other.namespace), quote_identifier(&other.name))

@@ -140,6 +140,10 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
     for table in tables {
         let schema = (schema_of(&table.namespace), table.namespace.as_str());
         let mut row = RelationRow::of_table(&table, schema).owned(catalog);
+        if catalog.searches(crate::exec::catalog::PUBLIC) {
+            let defaults = row.columns.iter_mut().filter_map(|column| column.default.as_mut());
+            defaults.for_each(|default| *default = default.replace("nextval('public.", "nextval('"));
+        }
         row.has_triggers = referenced.contains(&table.id) || references(&table).next().is_some();
         let indexes = table.constraints.iter().filter(|constraint| is_index(constraint));
         for index in indexes {
@@ -232,7 +236,7 @@ impl RelationRow {
 /// The DEFAULT of a serial column in PostgreSQL's form, by which clients know it.
 fn shown_default(text: &str) -> String {
     match text.strip_prefix("nextval('").and_then(|rest| rest.strip_suffix("')")) {
-        Some(name) => format!("nextval('{}'::regclass)", name.strip_prefix("public.").unwrap_or(name)),
+        Some(name) => format!("nextval('{name}'::regclass)"),
         None => text.to_owned(),
     }
 }

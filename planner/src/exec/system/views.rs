@@ -7,8 +7,10 @@ use meridian_proto::object::ObjectKind;
 use super::catalogs::{EXTENSION, EXTENSION_VERSION};
 use super::relations::{RelationKind, RelationRow, built_in, of_statement};
 use super::values::{Named, Value};
-use crate::exec::catalog::StatementCatalog;
+use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::settings::listing::Listed;
+use crate::sql::statement::Name;
+use crate::sql::views::map_relations;
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {
     let all = || built_in().iter().cloned().chain(of_statement(catalog));
@@ -41,7 +43,14 @@ fn view_row(catalog: &StatementCatalog, view: &RelationRow) -> Named {
 pub(super) fn view_query(catalog: &StatementCatalog, oid: u32) -> Option<String> {
     let objects = catalog.objects();
     let ObjectKind::View(view) = &objects.iter().find(|object| object.oid == oid)?.kind else { return None };
-    Some(format!(" {};", view.query))
+    // The stored text leaves out `public`, which a reader without it on the search path needs.
+    let mut qualify = |name: &Name| {
+        let in_public = Name { schema: Some(PUBLIC.to_owned()), name: name.name.clone() };
+        let is_hidden = name.schema.is_none() && !catalog.searches(PUBLIC);
+        let is_needed = is_hidden && (catalog.resolve(&in_public).is_some() || catalog.object(&in_public).is_some());
+        is_needed.then(|| format!("{PUBLIC}.{}", meridian_hyperfunctions::quote_identifier(&name.name)))
+    };
+    Some(format!(" {};", map_relations(&view.query, &mut qualify).ok()?))
 }
 
 /// `kind` begins the names of the columns.

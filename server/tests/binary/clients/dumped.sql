@@ -7,6 +7,7 @@ CREATE TABLE app.parts (id int GENERATED ALWAYS AS IDENTITY, n int, twice int GE
 CREATE TABLE readings (time timestamptz NOT NULL DEFAULT now(), site int REFERENCES app.sites ON DELETE CASCADE,
     value numeric(8,2) DEFAULT 1.5, tags text[], about jsonb, "Raw" bytea);
 SELECT create_hypertable('readings', 'time');
+CREATE TABLE notes (id serial PRIMARY KEY, parent int REFERENCES notes);
 CREATE INDEX ON readings (site, time);
 CREATE VIEW totals AS SELECT name, sum(value) AS total FROM readings JOIN app.sites s ON s.id = site GROUP BY name;
 CREATE VIEW big AS SELECT * FROM totals WHERE total > 1;
