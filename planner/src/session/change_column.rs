@@ -277,7 +277,7 @@ impl Session {
                 foreign.columns.iter_mut().for_each(renumber);
             }
             constraint.columns.iter_mut().filter(|_| other.id == id).for_each(renumber);
-            self.attach(other.id, constraint, cancel).await?;
+            self.add_proved(other.id, constraint, cancel).await?;
         }
         for mut object in catalog.objects().into_iter().map(Arc::unwrap_or_clone) {
             if let ObjectKind::Sequence(sequence) = &mut object.kind

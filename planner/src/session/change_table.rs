@@ -135,7 +135,7 @@ impl Session {
         let Some(mut constraint) = table.constraints.pop() else { return Ok(()) };
         constraint.oid = self.allocate_oids(1).await?;
         let is_primary = constraint.key().is_some_and(|key| key.is_primary);
-        self.attach(id, constraint, cancel).await?;
+        self.add_proved(id, constraint, cancel).await?;
         if is_primary {
             for column in &spec.columns {
                 self.set_not_null(id, column, true, cancel).await?;
@@ -145,7 +145,7 @@ impl Session {
     }
 
     /// Adds a constraint that the existing rows must satisfy.
-    pub(super) async fn attach(
+    pub(super) async fn add_proved(
         &mut self,
         id: TableId,
         constraint: Constraint,
