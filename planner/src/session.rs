@@ -165,7 +165,7 @@ impl Session {
     }
 
     /// Lets other sessions signal this one.
-    pub(crate) fn attach(&self, link: Box<dyn Link>) {
+    pub(crate) fn attach_link(&self, link: Box<dyn Link>) {
         if let Some(present) = &self.present {
             present.attach(link);
         }

@@ -217,7 +217,7 @@ fn enter(
     let secret_bytes = if granted == VERSION_3_0 { SECRET_BYTES_3_0 } else { SECRET_BYTES_3_2 };
     let registered = door.registry.register(secret_bytes);
     session.identify(registered.pid, peer);
-    session.attach(registered.link(wire.tls().map(Tls::encryption)));
+    session.attach_link(registered.link(wire.tls().map(Tls::encryption)));
     session.describe_server(wire.socket().local_addr().ok(), door.admission.identity.is_some(), door.connections_max);
 
     let output = wire.output();
