@@ -68,8 +68,8 @@ impl ExprPlanner for Operators {
         }
         let expr = type_parameter(expr, schema);
         let (Ok(left), Ok(right)) = (expr.left.get_type(schema), expr.right.get_type(schema)) else {
-            let mut errors = [&expr.left, &expr.right].into_iter().filter_map(|side| side.get_type(schema).err());
-            if let Some(error) = errors.find(is_field_access) {
+            let errors = [expr.left.get_type(schema).err(), expr.right.get_type(schema).err()];
+            if let Some(error) = errors.into_iter().flatten().find(is_field_access) {
                 return Err(error);
             }
             // A parameter without a type later gets the type of the other side.
