@@ -58,6 +58,11 @@ impl Verifier {
         Self { iterations, salt, stored_key, server_key: sign(&salted, b"Server Key") }
     }
 
+    /// Checks a password that a client sent as it is.
+    pub(crate) fn accepts(&self, password: &str) -> bool {
+        Self::with_salt(password, self.salt.clone(), self.iterations).stored_key.ct_eq(&self.stored_key).into()
+    }
+
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (cost, keys) = text.strip_prefix(MECHANISM)?.strip_prefix('$')?.split_once('$')?;
         let (iterations, salt) = cost.split_once(':')?;

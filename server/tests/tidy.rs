@@ -8,7 +8,8 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("proto", &[]),
     ("hyperfunctions", &["proto"]),
     ("fragment", &["proto", "hyperfunctions"]),
-    ("client", &["proto"]),
+    ("client/derive", &[]),
+    ("client", &["proto", "derive"]),
     ("meta", &["proto", "client"]),
     ("datanode/engine", &["proto"]),
     // Its tests start a member of the meta group.

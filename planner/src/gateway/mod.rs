@@ -1,5 +1,5 @@
-//! The gateway, where clients connect. It is designed for four doors with common sessions and authorization.
-//! PostgreSQL's protocol and the jobs are the first of them.
+//! The gateway, where clients connect. Its four doors share sessions and authorization: PostgreSQL's protocol (`pg`),
+//! `jobs`, `grpc` and `http`. The last two share a `port`, and run each request as a `call` on `columnar` data.
 
 pub mod counters;
 mod jobs;
@@ -7,10 +7,20 @@ pub mod pg;
 pub mod sessions;
 mod workspaces;
 
+mod columnar;
+
+mod call;
+
+mod grpc;
+mod http;
+
+mod port;
+
 use std::sync::Arc;
 use std::time::Duration;
 
-use tokio::net::TcpListener;
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::mpsc;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
@@ -58,11 +68,12 @@ pub struct Gateway {
     closing: CancellationToken,
     accepting: Option<JoinHandle<()>>,
     jobs: Option<JoinHandle<()>>,
+    calls: Option<JoinHandle<()>>,
 }
 
-/// Starts to accept clients. Must be called within a tokio runtime.
+/// Starts to serve SQL clients, and the `connections` of gRPC and HTTP. Must be called within a tokio runtime.
 #[must_use]
-pub fn start(options: GatewayOptions) -> Gateway {
+pub fn start(options: GatewayOptions, connections: mpsc::Receiver<TcpStream>) -> Gateway {
     let counters = Arc::new(Counters::default());
     let closing = CancellationToken::new();
     let GatewayOptions { sql_listener, context, connections_max, message_bytes_max, admission, drain } = options;
@@ -72,9 +83,10 @@ pub fn start(options: GatewayOptions) -> Gateway {
     let (counted, stopped) = (Arc::clone(&counters), closing.clone());
     tokio::spawn(closing.clone().run_until_cancelled_owned(workspaces::end_abandoned(Arc::clone(&context))));
     let jobs = tokio::spawn(jobs::run(Arc::clone(&context), closing.clone()));
-    let door = pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped);
-    let accepting = tokio::spawn(pg::accept(Arc::new(door), sql_listener, drain));
-    Gateway { counters, plans, closing, accepting: Some(accepting), jobs: Some(jobs) }
+    let door = Arc::new(pg::Door::new(context, counted, connections_max, message_bytes_max, admission, stopped));
+    let calls = tokio::spawn(port::serve(Arc::clone(&door), connections, drain));
+    let accepting = tokio::spawn(pg::accept(door, sql_listener, drain));
+    Gateway { counters, plans, closing, accepting: Some(accepting), jobs: Some(jobs), calls: Some(calls) }
 }
 
 impl Gateway {
@@ -92,7 +104,7 @@ impl Gateway {
     /// Stops accepting clients, disconnects idle ones, and gives running statements the drain time to end.
     pub async fn shutdown(mut self) {
         self.closing.cancel();
-        for task in [self.accepting.take(), self.jobs.take()].into_iter().flatten() {
+        for task in [self.accepting.take(), self.jobs.take(), self.calls.take()].into_iter().flatten() {
             if let Err(error) = task.await {
                 tracing::error!(error = %error, "the gateway did not stop cleanly");
             }

@@ -66,6 +66,14 @@ impl Session {
         actor
     }
 
+    /// SET LOCAL ROLE without its check, for statements of the gateway's own. Returns the previous value.
+    pub(crate) fn switch_role(&mut self, role: String) -> String {
+        let mut settings = self.settings();
+        let before = settings.text("role").to_owned();
+        settings.assign("role", Some(role), true);
+        before
+    }
+
     /// SET ROLE and SET SESSION AUTHORIZATION.
     pub(super) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
         let view = self.gateway.cluster.catalog.current();

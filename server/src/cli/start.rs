@@ -37,6 +37,9 @@ pub struct ConfigArgs {
     /// Address for SQL
     #[arg(long, value_name = "ADDRESS")]
     sql_listen: Option<String>,
+    /// Address for the SDK, Flight SQL and HTTP ingest
+    #[arg(long, value_name = "ADDRESS")]
+    grpc_listen: Option<String>,
     /// Address for other nodes
     #[arg(long, value_name = "ADDRESS")]
     cluster_listen: Option<String>,
@@ -94,6 +97,7 @@ impl ConfigArgs {
             ("--certs", "node.certs", &self.certs),
             ("--join", "cluster.join", &self.join),
             ("--sql-listen", "sql.listen", &self.sql_listen),
+            ("--grpc-listen", "grpc.listen", &self.grpc_listen),
             ("--cluster-listen", "cluster.listen", &self.cluster_listen),
             ("--cluster-advertise", "cluster.advertise", &self.cluster_advertise),
             ("--admin-listen", "admin.listen", &self.admin_listen),

@@ -146,6 +146,12 @@ pub const KEYS: &[Key] = &[
         meaning: "silence after which the leader counts a node as dead; the same on every access node",
     },
     Key {
+        name: "grpc.listen",
+        form: Form::Address,
+        default: "",
+        meaning: "SDK, Flight SQL and HTTP ingest; empty: 127.0.0.1:5434 if SQL is on port 5433, else a free port",
+    },
+    Key {
         name: "admin.listen",
         form: Form::Address,
         default: "127.0.0.1:5436",

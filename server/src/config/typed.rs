@@ -35,6 +35,8 @@ pub struct Config {
     pub voters_max: usize,
     pub heartbeat: Duration,
     pub dead_after: Duration,
+    /// Address for gRPC and HTTP clients; `None` for a port that the node chooses.
+    pub grpc_listen: Option<String>,
     pub admin_listen: String,
     /// Number of shards; 0 for one per core.
     pub shards: u16,
@@ -105,6 +107,7 @@ impl Config {
             voters_max: number(settings, "cluster.voters")?,
             heartbeat: Duration::from_millis(settings.count("cluster.heartbeat")),
             dead_after: Duration::from_millis(settings.count("cluster.dead_after")),
+            grpc_listen: Some(settings.text("grpc.listen")).filter(|address| !address.is_empty()),
             admin_listen: settings.text("admin.listen"),
             shards: number(settings, "data.shards")?,
             memtable_bytes_max: number(settings, "data.memtable")?,

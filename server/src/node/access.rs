@@ -12,7 +12,8 @@ use meridian_planner::{GatewayContext, StatementResources};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::role::{self, BOOTSTRAP_NAME};
 use meridian_proto::{NodeId, Refusal};
-use tokio::sync::RwLock;
+use tokio::net::TcpStream;
+use tokio::sync::{RwLock, mpsc};
 use tokio::time::Instant;
 
 use super::Node;
@@ -69,6 +70,7 @@ impl Access {
         services: &Services,
         cluster: Cluster,
         waiting_room: WaitingRoom,
+        calls: mpsc::Receiver<TcpStream>,
         (temporary_files, temporary_space): (PathBuf, u64),
     ) -> Result<(), Failure> {
         let producer = loop {
@@ -94,7 +96,7 @@ impl Access {
             listener.map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
         let (message_bytes_max, connections_max) = (config.message_bytes_max, config.connections_max);
         let options = GatewayOptions::new(listener, context, admission);
-        self.gateway = Some(gateway::start(GatewayOptions { connections_max, message_bytes_max, ..options }));
+        self.gateway = Some(gateway::start(GatewayOptions { connections_max, message_bytes_max, ..options }, calls));
         Ok(())
     }
 

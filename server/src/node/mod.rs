@@ -2,6 +2,7 @@
 //! down in order.
 
 mod access;
+mod client_port;
 mod data;
 mod folder;
 mod grpc;
@@ -25,6 +26,7 @@ use crate::failure::Failure;
 use crate::signals::Stop;
 use crate::version::Version;
 use access::Access;
+use client_port::ClientPort;
 use folder::DataFolder;
 use grpc::{Grpc, Services};
 use meridian_datanode::DataNode;
@@ -41,6 +43,7 @@ struct Addresses {
     /// Set for access nodes only.
     sql: Option<String>,
     sql_advertised: Option<String>,
+    grpc: Option<String>,
     cluster: String,
     cluster_advertised: String,
     admin: String,
@@ -122,10 +125,12 @@ async fn run_until_stopped(
 impl Addresses {
     fn of(ports: &Ports) -> Result<Self, Failure> {
         let sql = ports.sql.as_ref().map(local_address).transpose()?.map(|address| address.to_string());
+        let grpc = ports.grpc.as_ref().map(|port| local_address(&port.listener)).transpose()?;
         let cluster = local_address(&ports.cluster)?.to_string();
         Ok(Self {
             sql_advertised: sql.clone(),
             sql,
+            grpc: grpc.map(|address| address.to_string()),
             cluster_advertised: cluster.clone(),
             cluster,
             admin: local_address(&ports.admin)?.to_string(),
@@ -162,6 +167,8 @@ impl Node {
         let meta = MetaClient::new(self.channels.clone(), self.access_addresses());
         let admin = Admin { health: self.health.clone(), meta, sources: self.sources.clone() };
         crate::admin::start(ports.admin, admin)?;
+        let calls = ports.grpc.map(ClientPort::open).transpose();
+        let calls = calls.map_err(|error| Failure::failed(format!("could not listen for gRPC: {error}")))?;
         let waiting_room =
             ports.sql.zip(admission).map(|(sql, admission)| self.open_waiting_room(sql, admission)).transpose()?;
 
@@ -178,10 +185,10 @@ impl Node {
             *self.data.write().await = Some(data);
             data::set_figures(&self.sources, &self.data, &cluster);
         }
-        if let (Some(access), Some(waiting_room)) = (&mut self.access, waiting_room) {
+        if let (Some(access), Some(waiting_room), Some(calls)) = (&mut self.access, waiting_room, calls) {
             self.health.set(Phase::Starting("SQL to open".to_owned()));
             access
-                .open_sql(&self.config, &self.services, cluster, waiting_room, self.folder.temporary_files()?)
+                .open_sql(&self.config, &self.services, cluster, waiting_room, calls, self.folder.temporary_files()?)
                 .await?;
             access.set_figures(&self.sources);
         }
@@ -268,6 +275,7 @@ impl Node {
             "role": self.config.role.name(),
             "process": std::process::id(),
             "sql": self.addresses.sql,
+            "grpc": self.addresses.grpc,
             "cluster": self.addresses.cluster,
             "admin": self.addresses.admin,
             "data_dir": self.config.data_dir,
@@ -287,6 +295,9 @@ impl Node {
                 "SQL is open on {address}. Database and superuser `meridian` exist; {who}.\n\n  \
                  psql -h {host} -p {port} -U meridian\n\n"
             ));
+        }
+        if let Some(address) = &self.addresses.grpc {
+            text.push_str(&format!("The SDK, Flight SQL and HTTP ingest are open on {address}.\n"));
         }
         text.push_str("Ctrl-C stops it; the data stays.\n");
         print(&text)

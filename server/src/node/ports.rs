@@ -3,12 +3,14 @@
 
 use std::net::{SocketAddr, TcpListener, ToSocketAddrs};
 
+use super::client_port::{ClientPort, ask_for};
 use crate::config::Config;
 use crate::failure::Failure;
 
 pub struct Ports {
     /// Set for access nodes only.
     pub sql: Option<TcpListener>,
+    pub grpc: Option<ClientPort>,
     pub cluster: TcpListener,
     pub admin: TcpListener,
 }
@@ -16,11 +18,14 @@ pub struct Ports {
 impl Ports {
     pub fn bind(config: &Config) -> Result<Self, Failure> {
         let sql = config.role.has_access().then(|| bind("sql.listen", &config.sql_listen)).transpose()?;
-        Ok(Self {
-            sql,
-            cluster: bind("cluster.listen", &config.cluster_listen)?,
-            admin: bind("admin.listen", &config.admin_listen)?,
-        })
+        let cluster = bind("cluster.listen", &config.cluster_listen)?;
+        let admin = bind("admin.listen", &config.admin_listen)?;
+        // The gRPC port comes last, so that its default takes no port that is configured.
+        let grpc = sql.as_ref().map(|sql| match &config.grpc_listen {
+            Some(address) => bind("grpc.listen", address).map(ClientPort::configured),
+            None => ClientPort::by_default(sql).map_err(|error| refusal("grpc.listen", "127.0.0.1:0", &error)),
+        });
+        Ok(Self { grpc: grpc.transpose()?, sql, cluster, admin })
     }
 }
 
@@ -35,7 +40,13 @@ fn bind(key: &str, address: &str) -> Result<TcpListener, Failure> {
         .map_err(|error| Failure::failed(format!("could not resolve {address} (`{key}`): {error}")))?
         .collect();
     // `bind` sets SO_REUSEADDR, so a restart need not wait for old connections of the previous process.
-    let listener = TcpListener::bind(candidates.as_slice()).map_err(|error| refusal(key, address, &error))?;
+    let mut bound = TcpListener::bind(candidates.as_slice());
+    let is_taken = bound.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::AddrInUse);
+    // A gRPC port is not taken over for gRPC: its clients would write to another database unawares.
+    if is_taken && key != "grpc.listen" && ask_for(candidates[0].port()).is_ok() {
+        bound = TcpListener::bind(candidates.as_slice());
+    }
+    let listener = bound.map_err(|error| refusal(key, address, &error))?;
     listener
         .set_nonblocking(true)
         .map_err(|error| Failure::failed(format!("could not listen on {address} (`{key}`): {error}")))?;

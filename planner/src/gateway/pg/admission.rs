@@ -23,7 +23,7 @@ use crate::password::Verifier;
 use crate::sql::functions::session::clock_us;
 
 /// The only database.
-const DATABASE: &str = "meridian";
+pub const DATABASE: &str = "meridian";
 /// Longest wait for the newest roles. Without a quorum, clients come in by the known ones and hear what is wrong.
 const CONFIRM_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -61,7 +61,7 @@ impl Default for AdmissionOptions {
 pub struct Admission {
     /// `None`: TLS is not offered.
     pub(super) identity: Option<Identity>,
-    pub(super) login_timeout: Duration,
+    pub(crate) login_timeout: Duration,
     pub(super) throttle: Throttle,
     rules: AccessRules,
     /// Source of salts for roles that do not exist.
@@ -152,6 +152,13 @@ impl<'a> Login<'a> {
             Ok(_) => info!(target: "audit", %address, user, is_encrypted, certified, "login"),
         }
         decided
+    }
+
+    /// Decides again for a connection that has logged in before. Only a refusal is logged.
+    pub(crate) fn repeat(self, is_proven: bool) -> Result<Arc<Role>, SqlError> {
+        let Visitor { address, user, .. } = self.visitor;
+        let decided = self.check_proof(is_proven).and_then(|()| self.check_role());
+        decided.inspect_err(|error| info!(target: "audit", %address, user, reason = error.message, "login refused"))
     }
 
     fn check_proof(&self, is_proven: bool) -> Result<(), SqlError> {

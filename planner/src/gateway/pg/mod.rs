@@ -23,6 +23,7 @@ mod frontend;
 mod idle;
 mod keepalive;
 mod parameters;
+mod peer;
 mod recode;
 mod rows;
 mod sasl;
@@ -45,10 +46,15 @@ use tokio::time::{Instant, sleep, timeout_at};
 use tokio_util::sync::CancellationToken;
 use tracing::{debug, error, info, warn};
 
+pub(super) use self::admission::DATABASE;
 pub use self::admission::{Admission, AdmissionOptions};
 use self::budget::Budget;
+pub(super) use self::budget::{Held, SHARE_BYTES, STALL_MAX};
+pub(super) use self::cancel::Running;
 use self::cancel::{Cause, Registry};
-use self::failure::Ended;
+pub(super) use self::failure::{Ended, Failure};
+pub(super) use self::peer::Peer;
+pub(super) use self::tls::HANDSHAKE;
 pub use self::waiting_room::WaitingRoom;
 use self::wire::Wire;
 use super::counters::Counters;
@@ -62,15 +68,15 @@ const CANCEL_GRACE: Duration = Duration::from_secs(1);
 /// Time for a client to read its last error before the socket is closed.
 const FAREWELL: Duration = Duration::from_millis(500);
 
-/// State that all connections of this door share.
+/// State that all connections share, also those of gRPC and HTTP.
 pub struct Door {
-    context: Arc<GatewayContext>,
-    counters: Arc<Counters>,
-    registry: Registry,
-    connections_max: usize,
-    admission: Admission,
-    budget: Arc<Budget>,
-    closing: CancellationToken,
+    pub(super) context: Arc<GatewayContext>,
+    pub(super) counters: Arc<Counters>,
+    pub(super) registry: Registry,
+    pub(super) connections_max: usize,
+    pub(super) admission: Admission,
+    pub(super) budget: Arc<Budget>,
+    pub(super) closing: CancellationToken,
 }
 
 impl Door {
@@ -113,7 +119,7 @@ pub async fn accept(door: Arc<Door>, listener: TcpListener, drain: Duration) {
     finish(&door, tasks, drain).await;
 }
 
-async fn finish(door: &Door, mut tasks: JoinSet<()>, drain: Duration) {
+pub(super) async fn finish(door: &Door, mut tasks: JoinSet<()>, drain: Duration) {
     if !wait_for_all(&mut tasks, Instant::now() + drain).await {
         info!(connections = tasks.len(), "drain time is over, canceling what still runs");
         door.registry.cancel_all(Cause::Shutdown);

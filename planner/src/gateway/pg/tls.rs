@@ -44,6 +44,11 @@ impl Identity {
         Ok(Self(Arc::new(Reloaded::open(files, move || load(&certificate, &key, authority.as_deref()))?)))
     }
 
+    /// A copy for another port, which sets its own protocols.
+    pub fn config(&self) -> ServerConfig {
+        ServerConfig::clone(&self.current().config)
+    }
+
     fn current(&self) -> Loaded {
         Loaded::clone(&self.0.current())
     }
@@ -76,6 +81,16 @@ fn load(certificate: &Path, key: &Path, authority: Option<&Path>) -> Result<Load
 /// The role that a client's verified certificate names. The certificate of a node names no role.
 pub fn certified_role(connection: &CommonState) -> Option<String> {
     peer_of(connection).ok().filter(|subject| subject.holder == Holder::Client).map(|subject| subject.name)
+}
+
+pub fn encryption(connection: &CommonState) -> SessionEncryption {
+    let is_old = connection.protocol_version() == Some(ProtocolVersion::TLSv1_2);
+    let cipher = connection.negotiated_cipher_suite().and_then(|suite| suite.suite().as_str());
+    SessionEncryption {
+        version: if is_old { "TLSv1.2" } else { "TLSv1.3" }.to_owned(),
+        cipher: cipher.unwrap_or_default().replace("TLS13_", "TLS_"),
+        client_name: certified_role(connection),
+    }
 }
 
 /// Hashed as the certificate's own signature is, but by SHA-256 at least.
@@ -117,13 +132,7 @@ impl Tls {
     }
 
     pub fn encryption(&self) -> SessionEncryption {
-        let is_old = self.connection.protocol_version() == Some(ProtocolVersion::TLSv1_2);
-        let cipher = self.connection.negotiated_cipher_suite().and_then(|suite| suite.suite().as_str());
-        SessionEncryption {
-            version: if is_old { "TLSv1.2" } else { "TLSv1.3" }.to_owned(),
-            cipher: cipher.unwrap_or_default().replace("TLS13_", "TLS_"),
-            client_name: self.certified_role(),
-        }
+        encryption(&self.connection)
     }
 
     /// Moves decrypted bytes into `input`. `None`: there are none yet; `Some(0)`: the client closed the connection.

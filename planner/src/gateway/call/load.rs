@@ -1,0 +1,120 @@
+//! Inserts Arrow rows by way of COPY, so that privileges, defaults and constraints are those of SQL.
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::{Field, Schema};
+use meridian_hyperfunctions::quote_identifier;
+use meridian_proto::SqlType;
+
+use super::Call;
+use super::statements::only;
+use crate::error::SqlError;
+use crate::exec::stream::cancellable;
+use crate::gateway::columnar::import::{column_type, import};
+use crate::outcome::Outcome;
+use crate::sql::statement::Name;
+
+/// Bad rows that one batch may have. Finding each takes several statements, and more of them mean a wrong program.
+const REJECTED_MAX: usize = 1000;
+/// Rows that are completed and sent at once. Omitted columns can make them far larger than their message.
+const PIECE_ROWS: usize = 65_536;
+/// PostgreSQL's limit. SQL would cut a longer name, and two names could become one.
+const NAME_BYTES_MAX: usize = 63;
+
+/// Names and types of the columns of a COPY that has begun.
+pub struct Target(Vec<(String, SqlType)>);
+
+/// A skipped row, by its position in the batch.
+pub type Rejected = (usize, SqlError);
+
+impl Call {
+    /// Inserts all rows or none.
+    pub async fn load(&mut self, table: &Name, rows: &RecordBatch) -> Result<u64, SqlError> {
+        let target = self.start_load(table, rows.schema_ref()).await?;
+        self.load_batch(&target, rows).await?;
+        self.finish_load().await
+    }
+
+    /// Inserts the good rows in the open transaction, and returns the others in order. A piece that fails is halved
+    /// until the bad row stands alone. A piece is checked before any of it is sent, so its failure needs no rollback.
+    pub async fn load_skipping(&mut self, table: &Name, rows: &RecordBatch) -> Result<Vec<Rejected>, SqlError> {
+        let count = rows.num_rows();
+        let starts = (0..count.max(1)).step_by(PIECE_ROWS).rev();
+        let mut pieces: Vec<_> = starts.map(|start| (start, PIECE_ROWS.min(count - start))).collect();
+        let mut rejected = Vec::new();
+        while let Some((start, length)) = pieces.pop() {
+            let target = self.start_load(table, rows.schema_ref()).await?;
+            match self.load_batch(&target, &rows.slice(start, length)).await {
+                Ok(()) => drop(self.finish_load().await?),
+                Err(error) if !is_about_row(&error) || length == 0 => return Err(error),
+                Err(_) if length > 1 => pieces.extend([(start + length / 2, length.div_ceil(2)), (start, length / 2)]),
+                Err(error) if rejected.len() < REJECTED_MAX => rejected.push((start, error)),
+                Err(error) => {
+                    let message = format!("a batch has more than {REJECTED_MAX} bad rows: {}", error.message);
+                    return Err(SqlError { message, ..error });
+                }
+            }
+        }
+        Ok(rejected)
+    }
+
+    pub async fn start_load(&mut self, table: &Name, schema: &Schema) -> Result<Target, SqlError> {
+        let columns = schema.fields().iter().map(|field| identifier(field.name())).collect::<Result<Vec<_>, _>>()?;
+        if columns.is_empty() {
+            return Err(SqlError::new("22023", "rows need at least one column"));
+        }
+        let sql = format!("COPY {} ({}) FROM STDIN", qualified(table)?, columns.join(", "));
+        self.session.begin_statement(Some(&sql));
+        match self.session.run(only(self.session.parse(&sql)?)?, self.cancel.clone()).await? {
+            Outcome::CopyIn(copy) => Ok(Target(copy.columns)),
+            _ => Err(SqlError::new("XX000", "COPY did not ask for rows")),
+        }
+    }
+
+    pub async fn load_batch(&mut self, target: &Target, rows: &RecordBatch) -> Result<(), SqlError> {
+        let format = self.session.format();
+        // An empty batch still has its types checked.
+        for start in (0..rows.num_rows().max(1)).step_by(PIECE_ROWS) {
+            let piece = rows.slice(start, PIECE_ROWS.min(rows.num_rows() - start));
+            let mut columns = Vec::with_capacity(piece.num_columns());
+            for ((name, wanted), array) in target.0.iter().zip(piece.columns()) {
+                columns.push((name, import(name, array, wanted, &format)?));
+            }
+            cancellable(&self.cancel, self.session.copy_batch(RecordBatch::try_from_iter(columns)?)).await?;
+        }
+        Ok(())
+    }
+
+    pub async fn finish_load(&mut self) -> Result<u64, SqlError> {
+        self.session.copy_finish().await.inspect(|rows| self.door.counters.rows_copied.add(*rows))
+    }
+}
+
+/// Whether an error is a data exception or a violated constraint.
+fn is_about_row(error: &SqlError) -> bool {
+    error.sqlstate.starts_with("22") || error.sqlstate.starts_with("23")
+}
+
+/// The columns of a CREATE TABLE for such rows.
+pub fn column_definitions(schema: &Schema) -> Result<String, SqlError> {
+    Ok(schema.fields().iter().map(|field| column_definition(field)).collect::<Result<Vec<_>, _>>()?.join(", "))
+}
+
+pub fn column_definition(field: &Field) -> Result<String, SqlError> {
+    let constraint = if field.is_nullable() { "" } else { " NOT NULL" };
+    Ok(format!("{} {}{constraint}", identifier(field.name())?, column_type(field)?))
+}
+
+/// A table's name as SQL text.
+pub fn qualified(table: &Name) -> Result<String, SqlError> {
+    let parts = table.schema.iter().chain([&table.name]).map(|part| identifier(part));
+    Ok(parts.collect::<Result<Vec<_>, _>>()?.join("."))
+}
+
+fn identifier(name: &str) -> Result<String, SqlError> {
+    if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains('\0') {
+        let message =
+            format!("name {} must have 1 to {NAME_BYTES_MAX} bytes, none of them zero", quote_identifier(name));
+        return Err(SqlError::new("42602", message));
+    }
+    Ok(format!("\"{}\"", name.replace('"', "\"\"")))
+}

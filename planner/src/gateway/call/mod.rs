@@ -1,0 +1,109 @@
+//! Calls over gRPC and HTTP. Each runs in a session of its own and leaves nothing in this node's memory, so a client
+//! can send its next call to any access node.
+//!
+//! `body` reads a request, `statements` runs its SQL, `load` inserts its rows, and `producers` applies a batch once.
+
+mod body;
+pub mod statements;
+
+pub mod load;
+
+pub mod producers;
+
+use std::pin::pin;
+use std::sync::Arc;
+
+use futures::future::BoxFuture;
+use futures::{FutureExt, TryFutureExt};
+use meridian_proto::role::Role;
+use tokio::sync::{Mutex, OwnedSemaphorePermit, oneshot};
+use tokio_util::sync::CancellationToken;
+
+use super::pg::{DATABASE, Door, Ended, Failure, Held, Peer, Running};
+use crate::error::SqlError;
+use crate::panics::caught;
+use crate::session::Session;
+use crate::sql::errors::canceled;
+
+/// Size of the secret for cancel requests on the SQL port. No client learns it, and none must guess it.
+const SECRET_BYTES: usize = 32;
+
+/// An authenticated request.
+pub struct Caller {
+    pub door: Arc<Door>,
+    pub role: Arc<Role>,
+    pub peer: Arc<Peer>,
+    pub cancel: Arc<CancellationToken>,
+    /// The request's share of the memory for messages.
+    pub memory: Mutex<Held>,
+    /// The request's place among the running calls.
+    pub _turn: OwnedSemaphorePermit,
+}
+
+/// The session of a running call.
+pub struct Call {
+    pub door: Arc<Door>,
+    pub role: Arc<Role>,
+    pub session: Session,
+    pub cancel: CancellationToken,
+}
+
+type Work = Box<dyn FnOnce(&mut Call) -> BoxFuture<'_, Result<(), SqlError>> + Send>;
+
+impl Caller {
+    /// Starts `work` in a new session. Dropping the future cancels the work. The work has a task of its own, so that a
+    /// client's departure interrupts no commit, and the session is always closed.
+    pub fn run<T, W>(self: Arc<Self>, work: W) -> BoxFuture<'static, Result<T, SqlError>>
+    where
+        T: Send + 'static,
+        W: for<'a> FnOnce(&'a mut Call) -> BoxFuture<'a, Result<T, SqlError>> + Send + 'static,
+    {
+        let (sender, result) = oneshot::channel();
+        let done = self.spawn(Box::new(|call| work(call).map_ok(|value| drop(sender.send(value))).boxed()));
+        done.and_then(|()| result.map_err(|_| canceled())).boxed()
+    }
+
+    fn spawn(self: Arc<Self>, work: Work) -> BoxFuture<'static, Result<(), SqlError>> {
+        let cancel = self.cancel.child_token();
+        let guard = cancel.clone().drop_guard();
+        let task = tokio::spawn(async move {
+            let registered = self.door.registry.register(SECRET_BYTES);
+            let mut call = Call::open(&self.door, &self.role, cancel.clone())?;
+            call.session.identify(registered.pid, self.peer.address);
+            call.session.attach_link(registered.link(self.peer.encryption.clone()));
+            let running = Running::start(&registered.slot, cancel, call.session.statement_timeout());
+            let result = watch(&running, caught(work(&mut call))).await;
+            call.session.close().await;
+            result.inspect_err(|_| self.door.counters.errors.add(1))
+        });
+        Box::pin(async move {
+            let _guard = guard;
+            task.await.unwrap_or_else(|error| Err(SqlError::new("08007", format!("the call was interrupted: {error}"))))
+        })
+    }
+}
+
+impl Call {
+    fn open(door: &Arc<Door>, role: &Arc<Role>, cancel: CancellationToken) -> Result<Self, SqlError> {
+        let context = Arc::clone(&door.context);
+        let mut session = Session::new(context, role.name.clone(), DATABASE.to_owned(), role.settings.clone())?;
+        if !role.is_superuser {
+            session.begin_limited();
+        }
+        Ok(Self { door: Arc::clone(door), role: Arc::clone(role), session, cancel })
+    }
+}
+
+/// Awaits `work`, and cancels it when `statement_timeout` has passed.
+async fn watch<T>(running: &Running, work: impl Future<Output = Result<T, SqlError>>) -> Result<T, SqlError> {
+    let mut work = pin!(work);
+    let result = tokio::select! {
+        biased;
+        () = running.stopped() => work.await,
+        result = &mut work => result,
+    };
+    result.map_err(|error| match running.explain(error) {
+        Failure::Error(error) | Failure::Ended(Ended::Fatal(error)) => error,
+        Failure::Ended(_) => canceled(),
+    })
+}

@@ -1,0 +1,137 @@
+//! Applies a batch once, at whichever access nodes it arrives. The table `_meridian.producers` holds each producer's
+//! latest sequence and response. A batch raises the sequence in the transaction of its rows, so both commit or neither.
+//! The lock on the producer's key makes a retry wait for the outcome of an attempt that is still running.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use arrow::array::{AsArray, RecordBatch};
+use arrow::datatypes::Int64Type;
+use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::CatalogView;
+use meridian_client::v1::{BatchId, IngestResponse};
+use meridian_proto::role::{BOOTSTRAP, Role};
+use prost::Message;
+use tokio_util::sync::CancellationToken;
+use tracing::warn;
+
+use super::Call;
+use crate::error::SqlError;
+use crate::gateway::pg::Door;
+
+const SCHEMA: &str = "_meridian";
+const TABLE: &str = "producers";
+const CREATE: [&str; 2] = [
+    "CREATE SCHEMA IF NOT EXISTS _meridian",
+    "CREATE TABLE IF NOT EXISTS _meridian.producers (role_oid bigint, producer text, sequence bigint NOT NULL, \
+     response bytea NOT NULL, written_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (role_oid, producer))",
+];
+const CLAIM: &str = "INSERT INTO _meridian.producers AS p (role_oid, producer, sequence, response) \
+    VALUES ($1, $2, $3, $4) ON CONFLICT (role_oid, producer) DO UPDATE \
+    SET sequence = excluded.sequence, response = excluded.response, written_at = excluded.written_at \
+    WHERE p.sequence < excluded.sequence RETURNING sequence";
+const AMEND: &str = "UPDATE _meridian.producers SET response = $4 \
+    WHERE role_oid = $1 AND producer = $2 AND sequence = $3 RETURNING sequence";
+const LATEST: &str = "SELECT sequence, response FROM _meridian.producers WHERE role_oid = $1 AND producer = $2";
+/// Clients retry for a day at most, so a week leaves room for clocks that differ.
+const EXPIRE: &str = "DELETE FROM _meridian.producers WHERE written_at < now() - INTERVAL '7 days'";
+const EXPIRE_EVERY: Duration = Duration::from_secs(3600);
+const PRODUCER_BYTES_MAX: usize = 128;
+
+impl Call {
+    /// Records a batch with its expected response in the open transaction. Returns the stored response instead if the
+    /// batch was applied before.
+    pub async fn claim(&mut self, id: &BatchId, expected: &IngestResponse) -> Result<Option<IngestResponse>, SqlError> {
+        let record = self.record(id, expected)?;
+        self.create_producers().await?;
+        if self.fetch_as_owner(CLAIM, record.clone()).await?.num_rows() == 1 {
+            return Ok(None);
+        }
+        let latest = self.fetch_as_owner(LATEST, record[..2].to_vec()).await?;
+        let unreadable = || SqlError::new("40001", "the record of the producer was changed meanwhile");
+        let (sequence, response) = read_latest(&latest).ok_or_else(unreadable)?;
+        let rows = response.rows_written + response.rejected.len() as u64;
+        if sequence != id.sequence || rows != expected.rows_written {
+            let message =
+                format!("producer \"{}\" has already written sequence {sequence} with {rows} rows", id.producer);
+            return Err(SqlError::new("55000", message).with_hint("Only the latest batch can be repeated."));
+        }
+        Ok(Some(IngestResponse { is_duplicate: true, ..response }))
+    }
+
+    /// Replaces the response of a batch that this transaction has claimed.
+    pub async fn amend(&mut self, id: &BatchId, response: &IngestResponse) -> Result<(), SqlError> {
+        self.fetch_as_owner(AMEND, self.record(id, response)?).await.map(drop)
+    }
+
+    fn record(&self, id: &BatchId, response: &IngestResponse) -> Result<Vec<ScalarValue>, SqlError> {
+        let is_name = (1..=PRODUCER_BYTES_MAX).contains(&id.producer.len()) && !id.producer.contains('\0');
+        let (true, Ok(sequence)) = (is_name, i64::try_from(id.sequence)) else {
+            let message =
+                format!("a producer has 1 to {PRODUCER_BYTES_MAX} bytes of text, and a sequence is below 2^63");
+            return Err(SqlError::new("22023", message));
+        };
+        let response = ScalarValue::Binary(Some(response.encode_to_vec()));
+        Ok(vec![i64::from(self.role.id.0).into(), id.producer.as_str().into(), sequence.into(), response])
+    }
+
+    /// Callers have no privileges on the table, so that none can read or reset the producers of another role.
+    async fn fetch_as_owner(&mut self, sql: &str, parameters: Vec<ScalarValue>) -> Result<RecordBatch, SqlError> {
+        let before = self.session.switch_role(owner(&self.door)?.name.clone());
+        let rows = self.fetch(sql, parameters).await;
+        self.session.switch_role(before);
+        rows
+    }
+
+    async fn create_producers(&mut self) -> Result<(), SqlError> {
+        if !has_producers(&self.door.context.cluster.catalog.current())? {
+            for statement in CREATE {
+                maintain(&self.door, statement, &self.cancel).await?;
+            }
+            // The table may be another role's, created at the same moment.
+            has_producers(&*self.door.newest_catalog().await?)?;
+        }
+        Ok(())
+    }
+}
+
+/// Deletes the records of idle producers, until the gateway closes.
+pub async fn expire(door: Arc<Door>) {
+    let mut ticks = tokio::time::interval(EXPIRE_EVERY);
+    while door.closing.run_until_cancelled(ticks.tick()).await.is_some() {
+        if door.newest_catalog().await.and_then(|view| has_producers(&view)) == Ok(true)
+            && let Err(error) = maintain(&door, EXPIRE, &door.closing).await
+        {
+            warn!(%error, "idle producers are not deleted yet");
+        }
+    }
+}
+
+/// Whether the table exists. Another role's table of that name is refused: its defaults would run as a superuser.
+fn has_producers(view: &CatalogView) -> Result<bool, SqlError> {
+    let Some(table) = view.table_by_name(SCHEMA, TABLE) else { return Ok(false) };
+    let owner = view.access(table.id.0).owner;
+    if !view.roles().any(|role| role.id == owner && role.is_superuser) {
+        return Err(SqlError::new("55000", format!("table {SCHEMA}.{TABLE} must belong to a superuser")));
+    }
+    Ok(true)
+}
+
+/// Runs a statement as the table's owner, outside of the caller's transaction.
+async fn maintain(door: &Arc<Door>, sql: &str, cancel: &CancellationToken) -> Result<(), SqlError> {
+    let mut call = Call::open(door, &owner(door)?, cancel.child_token())?;
+    let done = call.execute(sql, Vec::new()).await;
+    call.session.close().await;
+    done.map(drop)
+}
+
+fn owner(door: &Door) -> Result<Arc<Role>, SqlError> {
+    let role = door.context.cluster.catalog.current().roles().find(|role| role.id == BOOTSTRAP);
+    role.ok_or_else(|| SqlError::new("XX000", "the bootstrap role does not exist"))
+}
+
+fn read_latest(rows: &RecordBatch) -> Option<(u64, IngestResponse)> {
+    let sequence = rows.column(0).as_primitive_opt::<Int64Type>()?.iter().next()??;
+    let response = rows.column(1).as_binary_opt::<i32>()?.iter().next()??;
+    Some((sequence.try_into().ok()?, IngestResponse::decode(response).ok()?))
+}

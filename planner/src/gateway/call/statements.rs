@@ -1,0 +1,231 @@
+//! The SQL of a call: a script, or one statement for each row of parameters. Either is one transaction.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use arrow::datatypes::{Schema, SchemaRef};
+use datafusion::scalar::ScalarValue;
+use futures::stream::{self, BoxStream};
+use futures::{StreamExt, TryFutureExt, TryStreamExt};
+use meridian_client::v1::{size_bytes, slices};
+use meridian_proto::SqlType;
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::{Call, Caller};
+use crate::error::SqlError;
+use crate::exec::stream::{cancellable, check};
+use crate::gateway::columnar::export;
+use crate::gateway::columnar::import::{import, natural_type};
+use crate::outcome::Outcome;
+use crate::sql::Statement;
+use crate::sql::errors::canceled;
+
+/// Size of a result's batch. gRPC clients refuse messages above 4 MiB by default.
+const BATCH_BYTES_MAX: usize = 2 << 20;
+/// Rows that are withheld until their transaction has committed. Drivers take the first batch as a sign of success,
+/// and may cancel the rest.
+const WITHHELD_BYTES_MAX: usize = 16 << 20;
+
+pub struct Script {
+    pub sql: String,
+    pub parameters: Option<RecordBatch>,
+}
+
+/// A result is at least one batch, then the number of rows that were returned or changed.
+pub enum Part {
+    Rows(RecordBatch),
+    RowCount(u64),
+}
+
+/// The way of rows to the client. The default discards them.
+#[derive(Default)]
+pub struct Output {
+    sender: Option<mpsc::Sender<RecordBatch>>,
+    schema: Option<SchemaRef>,
+    withheld: Vec<RecordBatch>,
+    /// Bytes that may still be withheld.
+    room_bytes: usize,
+    has_rows: bool,
+}
+
+impl Caller {
+    /// Starts a script. Dropping the stream cancels it.
+    pub fn stream(self: Arc<Self>, script: Script) -> BoxStream<'static, Result<Part, SqlError>> {
+        let (sender, batches) = mpsc::channel(2);
+        let output = Output { sender: Some(sender), ..Output::default() };
+        let count = self.run(|call| Box::pin(call.run_script(script, output)));
+        ReceiverStream::new(batches)
+            .map(|batch| Ok(Part::Rows(batch)))
+            .chain(stream::once(count.map_ok(Part::RowCount)))
+            .boxed()
+    }
+}
+
+impl Call {
+    /// Returns the row count of the last statement.
+    pub async fn run_script(&mut self, script: Script, mut output: Output) -> Result<u64, SqlError> {
+        self.session.begin_statement(Some(&script.sql));
+        let statements = self.parse(&script.sql)?;
+        let parameters = script.parameters.filter(|parameters| parameters.num_columns() > 0);
+        let is_repeated = parameters.as_ref().is_some_and(|parameters| parameters.num_rows() > 1);
+        if statements.len() > 1 || is_repeated || statements.iter().any(has_returning) {
+            self.session.begin_implicit().await;
+            output.room_bytes = WITHHELD_BYTES_MAX;
+        }
+        let count = match parameters {
+            Some(parameters) => self.run_bound(only(statements)?, &parameters, &mut output).await?,
+            None => self.run_each(statements, &mut output).await?,
+        };
+        self.session.end_implicit(true).await?;
+        if !output.has_rows {
+            output.withheld.push(RecordBatch::new_empty(output.schema.take().unwrap_or_else(|| export::schema(&[]))));
+        }
+        let undelivered = |_| SqlError::new("08007", "the call was canceled after its commit");
+        self.release(&mut output).await.map_err(undelivered)?;
+        Ok(count)
+    }
+
+    /// The parameters and the result of one statement. A script has neither before it runs.
+    pub async fn describe(&mut self, sql: String) -> Result<(SchemaRef, SchemaRef), SqlError> {
+        let Ok(statement) = only(self.parse(&sql)?) else { return Ok((export::schema(&[]), export::schema(&[]))) };
+        let prepared = self.session.prepare(statement, &[]).await?;
+        let parameter = |(number, sql_type)| export::field(&format!("${number}"), sql_type);
+        let parameters: Vec<_> = (1..).zip(&prepared.parameters).map(parameter).collect();
+        Ok((Arc::new(Schema::new(parameters)), export::schema(&prepared.columns.unwrap_or_default())))
+    }
+
+    /// Runs a statement of the gateway's own. Returns its row count.
+    pub async fn execute(&mut self, sql: &str, parameters: Vec<ScalarValue>) -> Result<u64, SqlError> {
+        let outcome = self.start(sql, parameters).await?;
+        self.deliver(outcome, &mut Output::default()).await
+    }
+
+    /// Runs a query of the gateway's own.
+    pub async fn fetch(&mut self, sql: &str, parameters: Vec<ScalarValue>) -> Result<RecordBatch, SqlError> {
+        let Outcome::Rows { columns, rows, .. } = self.start(sql, parameters).await? else {
+            return Err(SqlError::new("XX000", "a query returned no result"));
+        };
+        let schema = export::schema(&columns);
+        let batches: Vec<_> = rows.map(|batch| export::batch(&batch?, &columns, &schema)).try_collect().await?;
+        Ok(concat_batches(&schema, &batches)?)
+    }
+
+    async fn start(&mut self, sql: &str, values: Vec<ScalarValue>) -> Result<Outcome, SqlError> {
+        let types: Vec<_> = values.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect();
+        let prepared = self.session.prepare(only(self.session.parse(sql)?)?, &types).await?;
+        self.session.execute(&prepared, values, self.cancel.clone()).await
+    }
+
+    fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
+        if sql.contains('\0') {
+            return Err(SqlError::new("22021", "invalid byte sequence for encoding \"UTF8\": 0x00"));
+        }
+        let statements = self.session.parse(sql)?;
+        let controls = |of: &Statement| {
+            matches!(of, Statement::Begin { .. } | Statement::Commit { .. } | Statement::Rollback { .. })
+        };
+        // These would succeed, and have no effect on the calls that the client means them for.
+        if statements.iter().any(controls) || matches!(statements[..], [Statement::Set { .. }]) {
+            return Err(SqlError::unsupported("transactions and settings cannot span calls")
+                .with_hint("Send the statements in one call, which is one transaction."));
+        }
+        Ok(statements)
+    }
+
+    async fn run_each(&mut self, statements: Vec<Statement>, output: &mut Output) -> Result<u64, SqlError> {
+        let (mut count, mut discarded) = (0, Output::default());
+        let mut statements = statements.into_iter();
+        while let Some(statement) = statements.next() {
+            self.door.counters.statements.add(1);
+            let outcome = self.session.run(statement, self.cancel.clone()).await?;
+            count = self.deliver(outcome, if statements.len() == 0 { output } else { &mut discarded }).await?;
+        }
+        Ok(count)
+    }
+
+    async fn run_bound(
+        &mut self,
+        statement: Statement,
+        rows: &RecordBatch,
+        output: &mut Output,
+    ) -> Result<u64, SqlError> {
+        let fields = rows.schema_ref().fields();
+        let given = fields.iter().map(|field| natural_type(field)).collect::<Result<Vec<_>, _>>()?;
+        // A string or a NULL takes the type that its place in the statement asks for, like a literal.
+        let declared: Vec<_> =
+            given.into_iter().map(|given| Some(given).filter(|given| *given != SqlType::Text)).collect();
+        let prepared = self.session.prepare(statement, &declared).await?;
+        let format = self.session.format();
+        let columns = fields.iter().zip(rows.columns()).zip(&prepared.parameters);
+        let columns = columns.map(|((field, array), wanted)| import(field.name(), array, wanted, &format));
+        let columns = columns.collect::<Result<Vec<_>, _>>()?;
+        output.schema = prepared.columns.as_deref().map(export::schema);
+        let mut count = 0;
+        for row in 0..rows.num_rows() {
+            check(&self.cancel)?;
+            self.door.counters.statements.add(1);
+            let values =
+                columns.iter().map(|column| ScalarValue::try_from_array(column, row)).collect::<Result<_, _>>()?;
+            let outcome = self.session.execute(&prepared, values, self.cancel.clone()).await?;
+            count += self.deliver(outcome, output).await?;
+        }
+        Ok(count)
+    }
+
+    /// Passes a statement's rows on. Returns its row count.
+    async fn deliver(&mut self, outcome: Outcome, output: &mut Output) -> Result<u64, SqlError> {
+        let (columns, mut rows) = match outcome {
+            Outcome::Rows { columns, rows, .. } | Outcome::CopyOut { columns, rows, .. } => (columns, rows),
+            Outcome::Done { tag } => {
+                return Ok(tag.rsplit(' ').next().and_then(|count| count.parse().ok()).unwrap_or(0));
+            }
+            Outcome::Empty => return Ok(0),
+            Outcome::CopyIn(_) => {
+                return Err(SqlError::unsupported("COPY FROM STDIN needs the SQL port").with_hint("Use a writer."));
+            }
+        };
+        let schema = Arc::clone(output.schema.insert(export::schema(&columns)));
+        let mut count = 0;
+        while let Some(batch) = rows.try_next().await? {
+            count += batch.num_rows() as u64;
+            if output.sender.is_none() || batch.num_rows() == 0 {
+                continue;
+            }
+            let batch = export::batch(&batch, &columns, &schema)?;
+            output.has_rows = true;
+            output.room_bytes = output.room_bytes.saturating_sub(size_bytes(&batch));
+            output.withheld.extend(slices(&batch, usize::MAX, BATCH_BYTES_MAX));
+            if output.room_bytes == 0 {
+                self.release(output).await?;
+            }
+        }
+        Ok(count)
+    }
+
+    async fn release(&mut self, output: &mut Output) -> Result<(), SqlError> {
+        let Some(sender) = &output.sender else { return Ok(()) };
+        for batch in std::mem::take(&mut output.withheld) {
+            self.door.counters.rows_sent.add(batch.num_rows() as u64);
+            cancellable(&self.cancel, sender.send(batch).map_err(|_| canceled())).await?;
+        }
+        Ok(())
+    }
+}
+
+/// Whether a statement can fail while its rows are delivered, after it has changed a table.
+fn has_returning(statement: &Statement) -> bool {
+    match statement {
+        Statement::Insert(insert) => insert.returning.is_some(),
+        Statement::Change(change) => change.returning.is_some(),
+        Statement::Steps(_) => true,
+        _ => false,
+    }
+}
+
+pub(super) fn only(statements: Vec<Statement>) -> Result<Statement, SqlError> {
+    let [statement] =
+        statements.try_into().map_err(|_| SqlError::new("42601", "parameters need exactly one statement"))?;
+    Ok(statement)
+}

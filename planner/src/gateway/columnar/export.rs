@@ -1,0 +1,49 @@
+//! Results for Arrow clients. Each SQL type has one Arrow type, whatever the plan computed it as.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, RecordBatch, RecordBatchOptions};
+use arrow::datatypes::{Field, Schema, SchemaRef};
+use meridian_pgtypes::Format;
+use meridian_proto::SqlType;
+
+use super::import::{exactly, from_texts, to_texts};
+use crate::error::SqlError;
+use crate::outcome::OutputColumn;
+
+/// A field with the SQL type in its metadata.
+pub fn field(name: &str, sql_type: &SqlType) -> Field {
+    sql_type.field(name, true).with_data_type(sent_as(sql_type).arrow())
+}
+
+pub fn schema(columns: &[OutputColumn]) -> SchemaRef {
+    Arc::new(Schema::new(columns.iter().map(|column| field(&column.name, &column.sql_type)).collect::<Vec<_>>()))
+}
+
+/// Converts a plan's batch to the [`schema`] of its columns.
+pub fn batch(rows: &RecordBatch, columns: &[OutputColumn], schema: &SchemaRef) -> Result<RecordBatch, SqlError> {
+    let arrays = rows.columns().iter().zip(columns).map(|(array, column)| export(array, &column.sql_type));
+    let options = RecordBatchOptions::new().with_row_count(Some(rows.num_rows()));
+    Ok(RecordBatch::try_new_with_options(Arc::clone(schema), arrays.collect::<Result<_, _>>()?, &options)?)
+}
+
+/// A numeric without a precision is sent as text, since no Arrow decimal holds all its values.
+fn sent_as(sql_type: &SqlType) -> SqlType {
+    match sql_type {
+        SqlType::Numeric(None) => SqlType::Text,
+        SqlType::Array(element) => SqlType::Array(Box::new(sent_as(element))),
+        other => other.clone(),
+    }
+}
+
+fn export(array: &ArrayRef, sql_type: &SqlType) -> Result<ArrayRef, SqlError> {
+    let sent = sent_as(sql_type);
+    let (given, wanted) = (array.data_type(), sent.arrow());
+    if given.equals_datatype(&wanted)
+        || (given.is_string() && wanted.is_string())
+        || (given.is_integer() && wanted.is_integer())
+    {
+        return exactly(array, &sent);
+    }
+    from_texts(&to_texts(array, sql_type), &sent, &Format::default())
+}

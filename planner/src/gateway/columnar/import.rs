@@ -1,0 +1,183 @@
+//! Converts a client's Arrow arrays to SQL types. Every value is checked as COPY checks it, since stored values are
+//! trusted later. A wrong value fails with an SQLSTATE of class 22, a wrong type with 42804.
+
+use std::sync::Arc;
+
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringBuilder, new_null_array};
+use arrow::buffer::OffsetBuffer;
+use arrow::compute::{CastOptions, cast, cast_with_options, max, min};
+use arrow::datatypes::{
+    DataType, Field, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, TimeUnit,
+};
+use bytes::BytesMut;
+use meridian_pgtypes::calendar::{DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_MIN_US};
+use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
+use meridian_proto::SqlType;
+use meridian_proto::time::US_PER_DAY;
+use meridian_proto::types::SQL_TYPE_KEY;
+
+use crate::error::SqlError;
+
+/// The SQL type for a field where no table prescribes one.
+pub fn natural_type(field: &Field) -> Result<SqlType, SqlError> {
+    fn of(data_type: &DataType) -> Option<SqlType> {
+        match data_type {
+            // Only inside the server does this type hold numerics.
+            DataType::LargeBinary => Some(SqlType::Bytea),
+            DataType::Decimal128(precision @ 1..=38, scale @ 0..=38) => {
+                Some(SqlType::Numeric(Some((*precision, *scale))))
+            }
+            decimal if decimal.is_decimal() => Some(SqlType::Numeric(None)),
+            DataType::List(item) | DataType::LargeList(item) if !item.data_type().is_nested() => {
+                Some(SqlType::Array(Box::new(of(item.data_type())?)))
+            }
+            nested if nested.is_nested() => None,
+            DataType::Dictionary(_, values) => of(values),
+            other => SqlType::of_arrow(other),
+        }
+    }
+    let (name, data_type) = (field.name(), field.data_type());
+    of(data_type).ok_or_else(|| SqlError::new("42804", format!("Arrow type {data_type} of \"{name}\" has no SQL type")))
+}
+
+/// The type of a new column. A result that is written back keeps its SQL types.
+pub fn column_type(field: &Field) -> Result<SqlType, SqlError> {
+    field.metadata().get(SQL_TYPE_KEY).and_then(|name| SqlType::parse(name)).map_or_else(|| natural_type(field), Ok)
+}
+
+/// Converts the values of the column or parameter `name`.
+pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &Format) -> Result<ArrayRef, SqlError> {
+    use {DataType as Arrow, SqlType as Sql};
+    let is_whole = matches!(wanted, Sql::Int2 | Sql::Int4 | Sql::Int8);
+    let is_number = is_whole || matches!(wanted, Sql::Float4 | Sql::Float8 | Sql::Numeric(_));
+    match (array.data_type(), wanted) {
+        (Arrow::Null, _) => Ok(new_null_array(&wanted.arrow(), array.len())),
+        (Arrow::Dictionary(_, values), _) => import(name, &cast(array, values)?, wanted, format),
+        (Arrow::Utf8 | Arrow::LargeUtf8 | Arrow::Utf8View, _) => from_texts(array, wanted, format),
+        (Arrow::Boolean, Sql::Bool)
+        | (Arrow::FixedSizeBinary(16), Sql::Uuid | Sql::Bytea)
+        | (Arrow::Binary | Arrow::LargeBinary | Arrow::BinaryView, Sql::Bytea)
+        | (Arrow::Float16 | Arrow::Float32, Sql::Float4 | Sql::Float8)
+        | (Arrow::Float64, Sql::Float8) => Ok(cast(array, &wanted.arrow())?),
+        (given, _) if given.is_integer() && is_number && !matches!(wanted, Sql::Numeric(_)) => exactly(array, wanted),
+        (given, _) if given.is_floating() && is_whole => whole_numbers(array, wanted),
+        // Through their digits, numbers get PostgreSQL's rounding and range checks.
+        (Arrow::Float32, _) if is_number => from_texts(&to_texts(array, &Sql::Float4), wanted, format),
+        (Arrow::Float64, _) if is_number => from_texts(&to_texts(array, &Sql::Float8), wanted, format),
+        (given, _) if given.is_numeric() && is_number => from_texts(array, wanted, format),
+        (Arrow::Timestamp(unit, _), Sql::Timestamptz | Sql::Timestamp) => {
+            within(microseconds(array, *unit, wanted)?, (TIMESTAMP_MIN_US, i64::MAX), &[i64::MIN], wanted)
+        }
+        (Arrow::Time32(unit) | Arrow::Time64(unit), Sql::Time) => {
+            within(microseconds(array, *unit, wanted)?, (0, US_PER_DAY), &[], wanted)
+        }
+        (Arrow::Date32 | Arrow::Date64, Sql::Date) => dates(array),
+        (Arrow::Duration(_) | Arrow::Interval(_), Sql::Interval) => intervals(array),
+        (Arrow::List(_) | Arrow::LargeList(_), Sql::Array(element)) => lists(name, array, element, format),
+        (given, _) => {
+            Err(SqlError::new("42804", format!("column \"{name}\" is of type {wanted} but its values are {given}")))
+        }
+    }
+}
+
+/// Reads each value's text as a value of `wanted`.
+pub fn from_texts(array: &ArrayRef, wanted: &SqlType, format: &Format) -> Result<ArrayRef, SqlError> {
+    let array = cast(array, &DataType::Utf8)?;
+    let texts = array.as_string::<i32>();
+    let bytes = &texts.values()[texts.offsets()[0] as usize..texts.offsets()[texts.len()] as usize];
+    if matches!(wanted, SqlType::Text | SqlType::Varchar(None)) && memchr::memchr(0, bytes).is_none() {
+        return Ok(array);
+    }
+    let mut builder = ColumnBuilder::new(wanted, texts.len());
+    for text in texts {
+        match text {
+            Some(text) => builder.push_text(text.as_bytes(), format)?,
+            None => builder.push_null(),
+        }
+    }
+    Ok(builder.finish())
+}
+
+/// Each value's text in the default format.
+pub fn to_texts(array: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
+    let encoder = Encoder::new(sql_type, array, &Format::default());
+    let (mut texts, mut text) = (StringBuilder::new(), BytesMut::new());
+    for row in 0..array.len() {
+        if encoder.is_null(row) {
+            texts.append_null();
+            continue;
+        }
+        text.clear();
+        encoder.text(row, &mut text);
+        texts.append_value(String::from_utf8_lossy(&text));
+    }
+    Arc::new(texts.finish())
+}
+
+/// A cast that fails where Arrow's default would give NULL.
+pub fn exactly(array: &ArrayRef, wanted: &SqlType) -> Result<ArrayRef, SqlError> {
+    let options = CastOptions { safe: false, ..CastOptions::default() };
+    cast_with_options(array, &wanted.arrow(), &options).map_err(|_| out_of_range(wanted))
+}
+
+/// pandas holds integers with gaps as floats. A fraction is refused, where Arrow would cut it off.
+fn whole_numbers(array: &ArrayRef, wanted: &SqlType) -> Result<ArrayRef, SqlError> {
+    let floats = cast(array, &DataType::Float64)?;
+    match floats.as_primitive::<Float64Type>().iter().flatten().find(|value| value.fract() != 0.0) {
+        Some(value) => Err(SqlError::new("22003", format!("{value} is no value of type {wanted}"))),
+        None => exactly(&floats, wanted),
+    }
+}
+
+fn microseconds(array: &ArrayRef, unit: TimeUnit, wanted: &SqlType) -> Result<Int64Array, SqlError> {
+    let counts = cast(array, &DataType::Int64)?;
+    let counts = counts.as_primitive::<Int64Type>();
+    let times = |factor: i64| counts.try_unary(|count| count.checked_mul(factor).ok_or_else(|| out_of_range(wanted)));
+    match unit {
+        TimeUnit::Second => times(1_000_000),
+        TimeUnit::Millisecond => times(1000),
+        TimeUnit::Microsecond => Ok(counts.clone()),
+        TimeUnit::Nanosecond => Ok(counts.unary(|count| count.div_euclid(1000))),
+    }
+}
+
+/// Gives counts the type `wanted`, if each lies within the bounds or stands for an infinity.
+fn within(counts: Int64Array, bounds: (i64, i64), infinities: &[i64], wanted: &SqlType) -> Result<ArrayRef, SqlError> {
+    let is_finite = |count: i64| (bounds.0..=bounds.1).contains(&count);
+    let are_finite = min(&counts).is_none_or(is_finite) && max(&counts).is_none_or(is_finite);
+    if !are_finite && !counts.iter().flatten().all(|count| is_finite(count) || infinities.contains(&count)) {
+        return Err(out_of_range(wanted));
+    }
+    Ok(cast(&counts, &wanted.arrow())?)
+}
+
+fn dates(array: &ArrayRef) -> Result<ArrayRef, SqlError> {
+    let per_day = if *array.data_type() == DataType::Date64 { US_PER_DAY / 1000 } else { 1 };
+    let days = cast(array, &DataType::Int64)?.as_primitive::<Int64Type>().unary(|count| count.div_euclid(per_day));
+    within(days, (DAYS_MIN, DATE_DAYS_MAX), &[DATE_NEG_INFINITY.into(), DATE_INFINITY.into()], &SqlType::Date)
+}
+
+fn intervals(array: &ArrayRef) -> Result<ArrayRef, SqlError> {
+    let whole_us =
+        |value: IntervalMonthDayNano| IntervalMonthDayNano { nanoseconds: value.nanoseconds / 1000 * 1000, ..value };
+    let intervals = exactly(array, &SqlType::Interval)?;
+    Ok(Arc::new(intervals.as_primitive::<IntervalMonthDayNanoType>().unary::<_, IntervalMonthDayNanoType>(whole_us)))
+}
+
+fn lists(name: &str, array: &ArrayRef, element: &SqlType, format: &Format) -> Result<ArrayRef, SqlError> {
+    let array = match array.data_type() {
+        DataType::LargeList(item) => &cast(array, &DataType::List(Arc::clone(item)))?,
+        _ => array,
+    };
+    let lists = array.as_list::<i32>();
+    // A slice must not fail for the elements of other rows.
+    let (start, end) = (lists.offsets()[0] as usize, lists.offsets()[lists.len()] as usize);
+    let values = import(name, &lists.values().slice(start, end - start), element, format)?;
+    let item = Arc::new(Field::new_list_field(element.arrow(), true));
+    let offsets = OffsetBuffer::from_lengths(lists.offsets().lengths());
+    Ok(Arc::new(ListArray::try_new(item, offsets, values, lists.nulls().cloned())?))
+}
+
+fn out_of_range(wanted: &SqlType) -> SqlError {
+    SqlError::new(if wanted.arrow().is_temporal() { "22008" } else { "22003" }, format!("{wanted} out of range"))
+}

@@ -1,0 +1,94 @@
+//! The service `meridian.v1.Database`, which the Rust and Python SDKs call.
+
+use arrow::array::RecordBatch;
+use futures::StreamExt;
+use futures::stream::BoxStream;
+use meridian_client::v1::database_server::Database;
+use meridian_client::v1::{
+    DescribeRequest, DescribeResponse, IngestRequest, IngestResponse, QueryRequest, QueryResponse, RowError,
+    encode_batch, query_response,
+};
+use tonic::{Request, Response, Status};
+
+use super::{Pending, open};
+use crate::error::SqlError;
+use crate::gateway::call::Call;
+use crate::gateway::call::statements::{Part, Script};
+use crate::gateway::columnar::ipc::{decode_stream, malformed};
+use crate::sql::statement::Name;
+
+pub struct Service;
+
+#[tonic::async_trait]
+impl Database for Service {
+    type QueryStream = BoxStream<'static, Result<QueryResponse, Status>>;
+
+    async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
+        query(request).await
+    }
+
+    async fn describe(&self, request: Request<DescribeRequest>) -> Result<Response<DescribeResponse>, Status> {
+        describe(request).await
+    }
+
+    async fn ingest(&self, request: Request<IngestRequest>) -> Result<Response<IngestResponse>, Status> {
+        ingest(request).await
+    }
+}
+
+fn query(request: Request<QueryRequest>) -> Pending<BoxStream<'static, Result<QueryResponse, Status>>> {
+    Box::pin(async move {
+        let (caller, QueryRequest { sql, parameters }) = open(request)?;
+        let parts = caller.stream(Script { sql, parameters: decode_stream(parameters)? });
+        Ok(Response::new(parts.map(|part| Ok(encode_part(part?)?)).boxed()))
+    })
+}
+
+fn describe(request: Request<DescribeRequest>) -> Pending<DescribeResponse> {
+    Box::pin(async move {
+        let (caller, DescribeRequest { sql }) = open(request)?;
+        let (parameters, columns) = caller.run(|call| Box::pin(call.describe(sql))).await?;
+        let encode = |schema| encode_batch(&RecordBatch::new_empty(schema)).map_err(SqlError::from);
+        Ok(Response::new(DescribeResponse { parameters: encode(parameters)?, columns: encode(columns)? }))
+    })
+}
+
+fn ingest(request: Request<IngestRequest>) -> Pending<IngestResponse> {
+    Box::pin(async move {
+        let (caller, request) = open(request)?;
+        Ok(Response::new(caller.run(|call| Box::pin(apply(call, request))).await?))
+    })
+}
+
+async fn apply(call: &mut Call, request: IngestRequest) -> Result<IngestResponse, SqlError> {
+    let table = Name::parse(&request.table)?;
+    let rows = decode_stream(request.rows)?.ok_or_else(|| malformed("the request has no rows"))?;
+    let mut response = IngestResponse { rows_written: rows.num_rows() as u64, ..IngestResponse::default() };
+    call.session.begin_implicit().await;
+    if let Some(id) = &request.id
+        && let Some(earlier) = call.claim(id, &response).await?
+    {
+        return Ok(earlier);
+    }
+    if request.skip_bad_rows {
+        let rejected = call.load_skipping(&table, &rows).await?.into_iter();
+        response.rejected =
+            rejected.map(|(row, error)| RowError { row: row as u64, error: Some(error.into()) }).collect();
+        response.rows_written -= response.rejected.len() as u64;
+    } else {
+        call.load(&table, &rows).await?;
+    }
+    if let Some(id) = request.id.filter(|_| !response.rejected.is_empty()) {
+        call.amend(&id, &response).await?;
+    }
+    call.session.end_implicit(true).await?;
+    Ok(response)
+}
+
+fn encode_part(part: Part) -> Result<QueryResponse, SqlError> {
+    let part = match part {
+        Part::Rows(batch) => query_response::Part::Rows(encode_batch(&batch)?),
+        Part::RowCount(count) => query_response::Part::RowCount(count),
+    };
+    Ok(QueryResponse { part: Some(part) })
+}

@@ -1,0 +1,39 @@
+//! Handles of prepared statements and tickets. A handle holds the statement itself, so every access node can run it.
+//! It grants nothing: the statement runs as whoever presents it.
+
+use bytes::Bytes;
+use prost::Message;
+
+use crate::error::SqlError;
+use crate::gateway::call::statements::Script;
+use crate::gateway::columnar::ipc::decode_stream;
+
+#[derive(Clone, PartialEq, Message)]
+pub struct Handle {
+    #[prost(string, tag = "1")]
+    pub sql: String,
+    /// The bound parameters as an Arrow IPC stream.
+    #[prost(bytes = "bytes", tag = "2")]
+    pub parameters: Bytes,
+    /// A ticket's random number, by which its query is cancelled.
+    #[prost(fixed64, tag = "3")]
+    pub query: u64,
+}
+
+impl Handle {
+    pub fn new(sql: String) -> Self {
+        Self { sql, ..Self::default() }
+    }
+
+    pub fn into_script(self) -> Result<Script, SqlError> {
+        Ok(Script { sql: self.sql, parameters: decode_stream(self.parameters)? })
+    }
+}
+
+pub fn encode(message: &impl Message) -> Bytes {
+    message.encode_to_vec().into()
+}
+
+pub fn decode<M: Message + Default>(bytes: &Bytes) -> Result<M, SqlError> {
+    M::decode(bytes.clone()).map_err(|error| SqlError::new("08P01", format!("invalid Flight SQL message: {error}")))
+}

@@ -1,0 +1,145 @@
+//! Flight SQL's metadata. Like `pg_catalog`, it shows the definitions of all tables to every role.
+
+use arrow::array::RecordBatch;
+use arrow::datatypes::Schema;
+use arrow_flight::error::FlightError;
+use arrow_flight::sql::metadata::{
+    SqlInfoData, SqlInfoDataBuilder, XdbcTypeInfo, XdbcTypeInfoData, XdbcTypeInfoDataBuilder,
+};
+use arrow_flight::sql::{
+    Command, CommandGetTables, Nullable, Searchable, SqlInfo, SqlSupportedTransaction, XdbcDataType,
+};
+use meridian_client::cluster::CatalogView;
+use meridian_proto::SqlType;
+use meridian_proto::object::ObjectKind;
+use meridian_proto::schema::Column;
+
+use super::keys::{self, Wanted};
+use crate::error::SqlError;
+use crate::exec::catalog::PUBLIC;
+use crate::gateway::call::Call;
+use crate::gateway::call::load::qualified;
+use crate::gateway::columnar::export;
+use crate::gateway::pg::DATABASE;
+use crate::sql::statement::Name;
+
+const TABLE: &str = "TABLE";
+const VIEW: &str = "VIEW";
+
+/// The rows that a metadata command asks for.
+pub async fn answer(call: &mut Call, command: Command) -> Result<RecordBatch, SqlError> {
+    let view = call.door.newest_catalog().await?;
+    Ok(match command {
+        Command::CommandGetCatalogs(command) => {
+            let mut rows = command.into_builder();
+            rows.append(DATABASE);
+            rows.build()?
+        }
+        Command::CommandGetDbSchemas(command) => {
+            let mut rows = command.into_builder();
+            let created = view.objects().filter(|object| matches!(object.kind, ObjectKind::Schema));
+            created.map(|schema| schema.name.as_str()).chain([PUBLIC]).for_each(|name| rows.append(DATABASE, name));
+            rows.build()?
+        }
+        Command::CommandGetTableTypes(command) => {
+            let mut rows = command.into_builder();
+            rows.append(TABLE);
+            rows.append(VIEW);
+            rows.build()?
+        }
+        Command::CommandGetTables(command) => tables(call, &view, command).await?,
+        Command::CommandGetSqlInfo(command) => command.into_builder(&capabilities()?).build()?,
+        Command::CommandGetXdbcTypeInfo(command) => command.into_builder(&types()?).build()?,
+        Command::CommandGetPrimaryKeys(of) => keys::primary(&view, &Wanted(of.catalog, of.db_schema, of.table))?,
+        Command::CommandGetExportedKeys(of) => {
+            keys::foreign(&view, Some(Wanted(of.catalog, of.db_schema, of.table)), None)?
+        }
+        Command::CommandGetImportedKeys(of) => {
+            keys::foreign(&view, None, Some(Wanted(of.catalog, of.db_schema, of.table)))?
+        }
+        Command::CommandGetCrossReference(of) => {
+            let parent = Wanted(of.pk_catalog, of.pk_db_schema, of.pk_table);
+            keys::foreign(&view, Some(parent), Some(Wanted(of.fk_catalog, of.fk_db_schema, of.fk_table)))?
+        }
+        other => return Err(SqlError::unsupported(format!("{} is not supported", other.type_url()))),
+    })
+}
+
+async fn tables(call: &mut Call, view: &CatalogView, command: CommandGetTables) -> Result<RecordBatch, SqlError> {
+    let mut rows = command.into_builder();
+    for table in view.tables() {
+        let field = |column: &Column| export::field(&column.name, &column.sql_type).with_nullable(!column.not_null);
+        let schema = Schema::new(table.schema.columns.iter().map(field).collect::<Vec<_>>());
+        rows.append(DATABASE, &table.namespace, &table.name, TABLE, &schema)?;
+    }
+    let views: Vec<_> = view.objects().filter(|object| matches!(object.kind, ObjectKind::View(_))).collect();
+    for object in views {
+        let name = qualified(&Name { schema: Some(object.namespace.clone()), name: object.name.clone() })?;
+        let mut schema = export::schema(&[]);
+        // A view that the caller may not read is listed without columns.
+        if rows.include_schema()
+            && let Ok((_, columns)) = call.describe(format!("SELECT * FROM {name}")).await
+        {
+            schema = columns;
+        }
+        rows.append(DATABASE, &object.namespace, &object.name, VIEW, &schema)?;
+    }
+    Ok(rows.build()?)
+}
+
+fn capabilities() -> Result<SqlInfoData, FlightError> {
+    let mut facts = SqlInfoDataBuilder::new();
+    facts.append(SqlInfo::FlightSqlServerName, "Meridian");
+    facts.append(SqlInfo::FlightSqlServerVersion, env!("CARGO_PKG_VERSION"));
+    facts.append(SqlInfo::FlightSqlServerArrowVersion, arrow::ARROW_VERSION);
+    facts.append(SqlInfo::FlightSqlServerReadOnly, false);
+    facts.append(SqlInfo::FlightSqlServerSql, true);
+    facts.append(SqlInfo::FlightSqlServerSubstrait, false);
+    facts.append(SqlInfo::FlightSqlServerTransaction, SqlSupportedTransaction::None as i32);
+    facts.append(SqlInfo::FlightSqlServerCancel, true);
+    facts.append(SqlInfo::FlightSqlServerBulkIngestion, true);
+    facts.append(SqlInfo::SqlDdlCatalog, false);
+    facts.append(SqlInfo::SqlDdlSchema, true);
+    facts.append(SqlInfo::SqlDdlTable, true);
+    facts.append(SqlInfo::SqlIdentifierQuoteChar, "\"");
+    facts.build()
+}
+
+fn types() -> Result<XdbcTypeInfoData, FlightError> {
+    let mut types = XdbcTypeInfoDataBuilder::new();
+    for (sql_type, data_type) in [
+        (SqlType::Bool, XdbcDataType::XdbcBit),
+        (SqlType::Int2, XdbcDataType::XdbcSmallint),
+        (SqlType::Int4, XdbcDataType::XdbcInteger),
+        (SqlType::Int8, XdbcDataType::XdbcBigint),
+        (SqlType::Float4, XdbcDataType::XdbcReal),
+        (SqlType::Float8, XdbcDataType::XdbcDouble),
+        (SqlType::Numeric(None), XdbcDataType::XdbcNumeric),
+        (SqlType::Text, XdbcDataType::XdbcVarchar),
+        (SqlType::Timestamptz, XdbcDataType::XdbcTimestamp),
+        (SqlType::Timestamp, XdbcDataType::XdbcTimestamp),
+        (SqlType::Date, XdbcDataType::XdbcDate),
+        (SqlType::Time, XdbcDataType::XdbcTime),
+        (SqlType::Interval, XdbcDataType::XdbcInterval),
+        (SqlType::Uuid, XdbcDataType::XdbcBinary),
+        (SqlType::Bytea, XdbcDataType::XdbcVarbinary),
+        (SqlType::Jsonb, XdbcDataType::XdbcLongvarchar),
+    ] {
+        types.append(XdbcTypeInfo {
+            type_name: sql_type.to_string(),
+            data_type,
+            sql_data_type: data_type,
+            nullable: Nullable::NullabilityNullable,
+            case_sensitive: sql_type.arrow().is_string(),
+            searchable: if sql_type == SqlType::Text { Searchable::Full } else { Searchable::Basic },
+            ..XdbcTypeInfo::default()
+        });
+    }
+    types.build()
+}
+
+impl From<FlightError> for SqlError {
+    fn from(error: FlightError) -> Self {
+        Self::new("XX000", error.to_string())
+    }
+}

@@ -1,0 +1,62 @@
+//! SQL errors as gRPC statuses. The code serves any client; the SDK reads all fields from a trailer.
+
+use meridian_client::v1::{ERROR_TRAILER, ErrorReport};
+use prost::Message;
+use tonic::metadata::MetadataValue;
+use tonic::{Code, Status};
+
+use crate::error::SqlError;
+
+/// Length of each text of an error. Escaped, they stay below the 8 KiB of trailers that gRPC clients accept.
+const TEXT_BYTES_MAX: usize = 900;
+
+impl From<SqlError> for ErrorReport {
+    fn from(error: SqlError) -> Self {
+        let cut = |text: String| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+        Self {
+            sqlstate: error.sqlstate,
+            message: cut(error.message),
+            detail: error.detail.map(cut),
+            hint: error.hint.map(cut),
+        }
+    }
+}
+
+impl From<SqlError> for Status {
+    fn from(error: SqlError) -> Self {
+        let report = ErrorReport::from(error);
+        let mut status = Self::new(code(&report.sqlstate), format!("{} ({})", report.message, report.sqlstate));
+        status.metadata_mut().insert_bin(ERROR_TRAILER, MetadataValue::from_bytes(&report.encode_to_vec()));
+        status
+    }
+}
+
+/// The error of a request's stream: the refusal of a message by its size, or a broken connection.
+pub fn of_request(status: &Status) -> SqlError {
+    let trailer = status.metadata().get_bin(ERROR_TRAILER).and_then(|value| value.to_bytes().ok());
+    match trailer.and_then(|bytes| ErrorReport::decode(bytes).ok()) {
+        Some(report) => {
+            SqlError { detail: report.detail, hint: report.hint, ..SqlError::new(&report.sqlstate, report.message) }
+        }
+        None => SqlError::new("08P01", status.message()),
+    }
+}
+
+fn code(sqlstate: &str) -> Code {
+    match (sqlstate, sqlstate.get(..2).unwrap_or_default()) {
+        ("42501", _) => Code::PermissionDenied,
+        ("42P01" | "3F000" | "3D000", _) => Code::NotFound,
+        ("42P07" | "23505", _) => Code::AlreadyExists,
+        ("57014", _) => Code::Cancelled,
+        ("08007", _) => Code::Unknown,
+        ("XX001", _) => Code::DataLoss,
+        (_, "28") => Code::Unauthenticated,
+        (_, "0A") => Code::Unimplemented,
+        (_, "40") => Code::Aborted,
+        (_, "53" | "54") => Code::ResourceExhausted,
+        (_, "57") => Code::Unavailable,
+        (_, "25" | "55" | "72") => Code::FailedPrecondition,
+        (_, "58" | "XX") => Code::Internal,
+        _ => Code::InvalidArgument,
+    }
+}

@@ -1,0 +1,138 @@
+//! The HTTP door: InfluxDB's line protocol and Prometheus remote write. Both decode to `points`.
+//! Senders repeat a request after a status of 5xx, and discard it after most others.
+
+mod points;
+
+mod line_protocol;
+mod remote_write;
+
+use std::future::ready;
+use std::io::Read;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::{Body, HttpBody};
+use axum::extract::Request;
+use axum::http::header::{CONTENT_ENCODING, CONTENT_TYPE, WWW_AUTHENTICATE};
+use axum::http::{HeaderValue, StatusCode, Uri};
+use axum::response::{IntoResponse, Response};
+use axum::routing::post;
+use axum::{Extension, Router};
+use flate2::read::MultiGzDecoder;
+use futures::TryStreamExt;
+use serde_json::json;
+use tokio::task::spawn_blocking;
+use tokio::time::timeout;
+
+use self::points::{Points, Skipped};
+use super::call::Caller;
+use crate::error::SqlError;
+use crate::sql::functions::session::clock_us;
+
+/// The table for Prometheus's samples, unless the URL names another.
+const SAMPLES_TABLE: &str = "prometheus";
+/// Bytes that are decompressed between two reservations of memory.
+const INFLATE_STEP_BYTES: u64 = 1 << 20;
+/// Time for which the body of a refused request is still read.
+const DISCARD_MAX: Duration = Duration::from_secs(5);
+
+pub fn routes() -> Router {
+    Router::new()
+        .route("/write", post(write_lines))
+        .route("/api/v2/write", post(write_lines))
+        .route("/api/v1/write", post(write_samples))
+}
+
+async fn write_lines(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, SqlError> {
+    let precision = parameter(request.uri(), "precision");
+    write(caller, request, "line", move |body| line_protocol::decode(&body, precision.as_deref(), clock_us())).await
+}
+
+async fn write_samples(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, SqlError> {
+    // Version 2.0 uses other field numbers, and would be read as a request without samples.
+    let content_type = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
+    if content_type.contains("proto=") && !content_type.contains("proto=prometheus.WriteRequest") {
+        return Err(SqlError::unsupported("only version 1.0 of remote write is supported"));
+    }
+    let table = parameter(request.uri(), "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
+    write(caller, request, "series", |body| remote_write::decode(body.into(), table)).await
+}
+
+/// `unit` is the protocol's word for the origin of a point.
+async fn write(
+    caller: Arc<Caller>,
+    request: Request,
+    unit: &str,
+    decode: impl FnOnce(Vec<u8>) -> Result<Points, SqlError> + Send + 'static,
+) -> Result<StatusCode, SqlError> {
+    let schema = parameter(request.uri(), "schema");
+    let body = read_body(&caller, request).await?;
+    let points = spawn_blocking(|| decode(body)).await.map_err(invalid_body)??;
+    let Skipped { count, first } = caller.run(|call| Box::pin(points::write(call, schema, points))).await?;
+    let Some((origin, error)) = first else { return Ok(StatusCode::NO_CONTENT) };
+    Err(SqlError::new("22000", format!("partial write: {count} skipped, the first in {unit} {origin}: {error}")))
+}
+
+async fn read_body(caller: &Caller, request: Request) -> Result<Vec<u8>, SqlError> {
+    let (head, body) = request.into_parts();
+    if let Err(error) = caller.reserve(usize::try_from(body.size_hint().lower()).unwrap_or(usize::MAX)).await {
+        discard(body).await;
+        return Err(error);
+    }
+    let (mut pieces, mut body) = (body.into_data_stream(), Vec::new());
+    while let Some(piece) = caller.receive(&mut pieces).await? {
+        caller.reserve(body.len() + piece.len()).await?;
+        body.extend_from_slice(&piece);
+    }
+    match head.headers.get(CONTENT_ENCODING).map(HeaderValue::as_bytes) {
+        None | Some(b"identity") => Ok(body),
+        Some(b"gzip") => inflate(caller, &body).await,
+        Some(b"snappy") => {
+            caller.reserve(snap::raw::decompress_len(&body).map_err(invalid_body)?).await?;
+            snap::raw::Decoder::new().decompress_vec(&body).map_err(invalid_body)
+        }
+        Some(_) => Err(SqlError::unsupported("the content encoding must be identity, gzip or snappy")),
+    }
+}
+
+/// Skips the body of a refused request. Most clients read the answer only after sending, and would see a reset instead.
+pub async fn discard(body: Body) {
+    let _ = timeout(DISCARD_MAX, body.into_data_stream().try_for_each(|_| ready(Ok(())))).await;
+}
+
+async fn inflate(caller: &Caller, compressed: &[u8]) -> Result<Vec<u8>, SqlError> {
+    let (mut decoder, mut body) = (MultiGzDecoder::new(compressed), Vec::new());
+    while decoder.by_ref().take(INFLATE_STEP_BYTES).read_to_end(&mut body).map_err(invalid_body)? > 0 {
+        caller.reserve(body.len()).await?;
+    }
+    Ok(body)
+}
+
+/// The value of a parameter in the URL's query.
+pub fn parameter(uri: &Uri, name: &str) -> Option<String> {
+    form_urlencoded::parse(uri.query()?.as_bytes()).find(|(key, _)| key == name).map(|(_, value)| value.into_owned())
+}
+
+fn invalid_body(error: impl std::fmt::Display) -> SqlError {
+    SqlError::new("22P03", format!("invalid body: {error}"))
+}
+
+impl IntoResponse for SqlError {
+    fn into_response(self) -> Response {
+        let (status, code) = match (self.sqlstate.as_str(), self.sqlstate.get(..2).unwrap_or_default()) {
+            (_, "28") => (StatusCode::UNAUTHORIZED, "unauthorized"),
+            ("42501", _) => (StatusCode::FORBIDDEN, "forbidden"),
+            ("3F000", _) => (StatusCode::NOT_FOUND, "not found"),
+            ("54000", _) => (StatusCode::PAYLOAD_TOO_LARGE, "request too large"),
+            (_, "0A") => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported media type"),
+            (_, "08" | "40" | "53" | "55" | "57" | "72") => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+            (_, "58" | "XX") => (StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
+            _ => (StatusCode::BAD_REQUEST, "invalid"),
+        };
+        // Clients of InfluxDB 1 read `error`, those of InfluxDB 2 `code` and `message`.
+        let body = json!({ "code": code, "message": self.message, "error": self.message, "sqlstate": self.sqlstate });
+        let challenge =
+            (status == StatusCode::UNAUTHORIZED).then_some([(WWW_AUTHENTICATE, "Basic realm=\"meridian\"")]);
+        (status, challenge, [(CONTENT_TYPE, "application/json")], format!("{body}\n")).into_response()
+    }
+}

@@ -1,0 +1,172 @@
+//! The port of the gRPC and HTTP doors. As on the SQL port, the client chooses TLS and the access rules decide.
+//! Every request is authenticated before its body is read.
+
+mod credentials;
+
+use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use axum::body::Body;
+use axum::extract::Request;
+use axum::http::StatusCode;
+use axum::http::header::CONTENT_TYPE;
+use axum::http::request::Parts;
+use axum::response::{IntoResponse, Response};
+use axum::{BoxError, Router};
+use futures::FutureExt;
+use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
+use hyper_util::server::conn::auto::Builder;
+use hyper_util::service::TowerToHyperService;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
+use tokio::task::JoinSet;
+use tokio::time::timeout;
+use tokio_rustls::TlsAcceptor;
+use tonic::Status;
+use tower::ServiceExt;
+use tracing::debug;
+
+use self::credentials::credentials;
+use super::call::{Caller, producers};
+use super::pg::{self, Door, HANDSHAKE, Peer};
+use super::{grpc, http};
+use crate::error::SqlError;
+
+/// Idle time of an HTTP/1 connection. It exceeds the intervals of senders, whose requests would race with the close.
+const HTTP_IDLE_MAX: Duration = Duration::from_secs(600);
+/// Interval of pings, by which the calls of a vanished client are found and cancelled.
+const PING_EVERY: Duration = Duration::from_secs(30);
+/// Concurrent calls of one connection. Further ones wait in the client.
+const STREAMS_MAX: u32 = 128;
+/// Unread bytes of one call. The connection's window holds those of all calls, so no waiting call blocks another.
+const STREAM_WINDOW_BYTES: u32 = 1 << 20;
+
+struct Port {
+    door: Arc<Door>,
+    grpc: Router,
+    http: Router,
+    /// Turns for running calls, as many as there may be SQL connections.
+    turns: Arc<Semaphore>,
+}
+
+trait Socket: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<T: AsyncRead + AsyncWrite + Unpin + Send> Socket for T {}
+
+/// Serves connections until the gateway closes. Then waits up to `drain` for their calls to end.
+pub async fn serve(door: Arc<Door>, mut connections: mpsc::Receiver<TcpStream>, drain: Duration) {
+    let turns = Arc::new(Semaphore::new(door.connections_max));
+    let port = Arc::new(Port { door: Arc::clone(&door), grpc: grpc::routes(), http: http::routes(), turns });
+    let expiry = tokio::spawn(producers::expire(Arc::clone(&door)));
+    let mut tasks = JoinSet::new();
+    loop {
+        tokio::select! {
+            () = door.closing.cancelled() => break,
+            Some(stream) = connections.recv(), if tasks.len() < door.connections_max.saturating_mul(2) => {
+                tasks.spawn(Arc::clone(&port).connect(stream));
+            }
+            Some(_) = tasks.join_next() => {}
+        }
+    }
+    drop(connections);
+    expiry.abort();
+    pg::finish(&door, tasks, drain).await;
+}
+
+impl Port {
+    async fn connect(self: Arc<Self>, stream: TcpStream) {
+        let asked = Arc::new(Notify::new());
+        let first_request = self.door.closing.run_until_cancelled(asked.notified());
+        tokio::select! {
+            served = Arc::clone(&self).converse(stream, Arc::clone(&asked)) => {
+                served.unwrap_or_else(|error| debug!(%error, "a connection ended"));
+            }
+            Err(_) | Ok(None) = timeout(self.door.admission.login_timeout, first_request) => debug!("a connection sent no request"),
+        }
+    }
+
+    async fn converse(self: Arc<Self>, stream: TcpStream, asked: Arc<Notify>) -> Result<(), BoxError> {
+        let (socket, peer) = self.negotiate(stream).await?;
+        let (peer, closing) = (Arc::new(peer), self.door.closing.clone());
+        let service = tower::service_fn(move |request: Request<_>| {
+            asked.notify_one();
+            Arc::clone(&self).answer(Arc::clone(&peer), request.map(Body::new)).map(Ok::<_, Infallible>).boxed()
+        });
+        let protocols = protocols();
+        let mut connection = pin!(protocols.serve_connection(TokioIo::new(socket), TowerToHyperService::new(service)));
+        tokio::select! {
+            ended = &mut connection => return ended,
+            () = closing.cancelled() => connection.as_mut().graceful_shutdown(),
+        }
+        connection.await
+    }
+
+    async fn negotiate(&self, stream: TcpStream) -> Result<(Box<dyn Socket>, Peer), BoxError> {
+        stream.set_nodelay(true)?;
+        let (address, mut first) = (stream.peer_addr()?, [0]);
+        stream.peek(&mut first).await?;
+        if first != [HANDSHAKE] {
+            return Ok((Box::new(stream), Peer::new(address, None)));
+        }
+        let mut config = self.door.tls_config().ok_or("a client asked for TLS, but `sql.certificate` is not set")?;
+        config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+        let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
+        let peer = Peer::new(address, Some(stream.get_ref().1));
+        Ok((Box::new(stream), peer))
+    }
+
+    async fn answer(self: Arc<Self>, peer: Arc<Peer>, request: Request) -> Response {
+        let (mut head, body) = request.into_parts();
+        // InfluxDB's clients look for their server without credentials.
+        if head.uri.path() == "/ping" {
+            return StatusCode::NO_CONTENT.into_response();
+        }
+        let is_grpc =
+            head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
+        let caller = match self.admit(&peer, &head).await.inspect_err(|_| self.door.counters.errors.add(1)) {
+            Ok(caller) => caller,
+            Err(error) if is_grpc => return Status::from(error).into_http(),
+            Err(error) => {
+                http::discard(body).await;
+                return error.into_response();
+            }
+        };
+        head.extensions.insert(Arc::clone(&caller));
+        let (routes, body) =
+            if is_grpc { (&self.grpc, grpc::limits::limited(body, caller)) } else { (&self.http, body) };
+        let Ok(response) = routes.clone().oneshot(Request::from_parts(head, body)).await;
+        response
+    }
+
+    async fn admit(&self, peer: &Arc<Peer>, head: &Parts) -> Result<Arc<Caller>, SqlError> {
+        let turn = Arc::clone(&self.turns)
+            .try_acquire_owned()
+            .map_err(|_| SqlError::new("53300", "too many calls at once"))?;
+        let (user, password) = credentials(head)?;
+        Ok(Arc::new(Caller {
+            door: Arc::clone(&self.door),
+            role: self.door.authorize_call(peer, &user, password).await?,
+            peer: Arc::clone(peer),
+            cancel: Arc::default(),
+            memory: Mutex::default(),
+            _turn: turn,
+        }))
+    }
+}
+
+fn protocols() -> Builder<TokioExecutor> {
+    let mut builder = Builder::new(TokioExecutor::new());
+    builder.http1().timer(TokioTimer::new()).header_read_timeout(HTTP_IDLE_MAX);
+    builder
+        .http2()
+        .timer(TokioTimer::new())
+        .keep_alive_interval(PING_EVERY)
+        .max_concurrent_streams(STREAMS_MAX)
+        .max_frame_size(STREAM_WINDOW_BYTES / 4)
+        .initial_stream_window_size(STREAM_WINDOW_BYTES)
+        .initial_connection_window_size(STREAM_WINDOW_BYTES * STREAMS_MAX);
+    builder
+}
