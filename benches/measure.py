@@ -73,6 +73,13 @@ def ingest(options):
     return measured
 
 
+def sdk(options):
+    batches = on_node(options, ["sdk-write", *SHAPE])
+    typed = on_node(options, ["sdk-write", *SHAPE, "--typed"])
+    large = on_node(options, ["sdk-write", "--hosts", "100", "--hours", "278", "--typed"], ["sdk-read"])
+    return named("Arrow batches", batches) + named("typed rows", typed) + named("10 million typed rows", large)
+
+
 def peers(hosts, hours, decimals):
     def step(options):
         arguments = ["--hosts", str(hosts), "--hours", str(hours), "--decimals", str(decimals), "--runs", str(options.runs)]
@@ -88,6 +95,7 @@ STEPS = {
     "shard": (lambda options: bench("shard", *ENGINE_SHAPE, "--folder", options.folder or tempfile.gettempdir()), False),
     "idle": (lambda options: bench("idle"), False),
     "ingest": (ingest, False),
+    "sdk": (sdk, False),
     "planning": (lambda options: on_node(options, ["ingest", *SHAPE], ["compress"], ["planning", *SHAPE]), False),
     "mixed": (lambda options: on_node(options, ["mixed", *SHAPE, "--compress"]), False),
     "whole numbers": (peers(100, 72, 0), True),

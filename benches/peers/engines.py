@@ -49,7 +49,8 @@ class Meridian:
         listen = [part for door in ("sql", "cluster", "admin") for part in (f"--{door}-listen", "127.0.0.1:0")]
         command = [str(release / "meridian"), "start", "--json", *listen, "--data-dir", f"{folder}/node"]
         self.process = subprocess.Popen(command, stdout=subprocess.PIPE, stderr=subprocess.DEVNULL, text=True)
-        self.url = f"postgresql://meridian@{json.loads(self.process.stdout.readline())['sql']}/meridian"
+        self.addresses = json.loads(self.process.stdout.readline())
+        self.url = f"postgresql://meridian@{self.addresses['sql']}/meridian"
         self.connection = self.connect()
 
     @staticmethod
@@ -70,7 +71,8 @@ class Meridian:
 
     def measure(self, command, *options):
         """Figures of a command of `bench` against this node, by name."""
-        arguments = [self.bench, command, "--url", self.url, "--json", *options]
+        url = f"http://{self.addresses['grpc']}" if command.startswith("sdk-") else self.url
+        arguments = [self.bench, command, "--url", url, "--json", *options]
         out = subprocess.run(arguments, check=True, stdout=subprocess.PIPE, text=True)
         return json.loads(out.stdout)
 

@@ -15,6 +15,7 @@ use crate::tsbs::{Generator, METRICS, Workload};
 /// Any failure ends the measurement.
 pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
+pub const CREATE_HYPERTABLE: &str = "SELECT create_hypertable('cpu', 'time', 'hostname', 16)";
 /// Size of a COPY message.
 const COPY_MESSAGE_BYTES: usize = 64 << 10;
 
@@ -116,7 +117,7 @@ pub async fn prepare(client: &Client, ingest: &Ingest) -> Result<(), Error> {
         client.batch_execute("ALTER TABLE cpu ADD PRIMARY KEY (hostname, time)").await?;
     }
     if !ingest.plain {
-        client.simple_query("SELECT create_hypertable('cpu', 'time', 'hostname', 16)").await?;
+        client.simple_query(CREATE_HYPERTABLE).await?;
     }
     Ok(())
 }

@@ -4,6 +4,7 @@
 //! and reads at the same time. `planning` measures the phases of a small statement, and `process` an idle node.
 //! `drivers` has the messages of drivers, and `changes` measures single rows, DELETE and a long COPY.
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
+//! `sdk` loads and reads over gRPC.
 
 pub mod digest;
 pub mod report;
@@ -18,6 +19,7 @@ pub mod planning;
 pub mod process;
 pub mod queries;
 pub mod reader;
+pub mod sdk;
 
 #[cfg(feature = "engine")]
 pub mod engine;

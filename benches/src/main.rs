@@ -10,8 +10,9 @@ use benches::engine;
 use benches::ingest::{Error, Ingest, Method};
 use benches::mixed::Mixed;
 use benches::tsbs::{Generator, Workload};
-use benches::{changes, compress, ingest, mixed, planning, process, queries, report};
+use benches::{changes, compress, ingest, mixed, planning, process, queries, report, sdk};
 use clap::{Args, Parser, Subcommand};
+use meridian_client::WriterOptions;
 use tokio::runtime::{Builder, Runtime};
 
 #[derive(Parser)]
@@ -134,6 +135,30 @@ enum Command {
         #[command(flatten)]
         shape: Shape,
     },
+    /// Loads the workload into a new table `cpu` through the SDK's writer.
+    SdkWrite {
+        #[command(flatten)]
+        server: GrpcServer,
+        #[command(flatten)]
+        shape: Shape,
+        /// Write typed rows instead of Arrow batches.
+        #[arg(long)]
+        typed: bool,
+        #[arg(long, default_value_t = WriterOptions::default().batch_rows)]
+        batch_rows: usize,
+        /// Batches in flight.
+        #[arg(long, default_value_t = WriterOptions::default().concurrency)]
+        concurrency: usize,
+    },
+    /// Reads the table `cpu` as Arrow batches, beside the scan alone.
+    SdkRead {
+        #[command(flatten)]
+        server: GrpcServer,
+        #[arg(long, default_value = "*")]
+        columns: String,
+        #[arg(long, default_value_t = 5)]
+        runs: usize,
+    },
     /// Starts a node in a temporary folder: time until SQL, idle CPU, idle memory.
     Idle {
         /// The meridian binary; the one beside this by default.
@@ -168,6 +193,15 @@ enum Command {
 #[derive(Args)]
 struct Server {
     #[arg(long, default_value = "postgresql://meridian@127.0.0.1:5433/meridian")]
+    url: String,
+    /// Print the figures as JSON.
+    #[arg(long)]
+    json: bool,
+}
+
+#[derive(Args)]
+struct GrpcServer {
+    #[arg(long, default_value = "http://127.0.0.1:5434")]
     url: String,
     /// Print the figures as JSON.
     #[arg(long)]
@@ -226,7 +260,7 @@ fn with_causes(error: &dyn std::error::Error) -> String {
 /// costs more than reading it.
 fn runtime_for(command: &Command) -> std::io::Result<Runtime> {
     let mut builder = match command {
-        Command::Planning { .. } => Builder::new_current_thread(),
+        Command::Planning { .. } | Command::SdkRead { .. } => Builder::new_current_thread(),
         _ => Builder::new_multi_thread(),
     };
     builder.enable_all().build()
@@ -273,6 +307,13 @@ async fn run(command: Command) -> Result<(), Error> {
         #[cfg(feature = "engine")]
         Command::Shard { disk, shape } => {
             report::print(&engine::shard::run(&disk.folder, shape.workload())?, disk.json);
+        }
+        Command::SdkWrite { server, shape, typed, batch_rows, concurrency } => {
+            let options = WriterOptions { batch_rows, concurrency, ..WriterOptions::default() };
+            report::print(&sdk::write(&server.url, shape.workload(), options, typed).await?, server.json);
+        }
+        Command::SdkRead { server, columns, runs } => {
+            report::print(&sdk::read(&server.url, &columns, runs.max(1)).await?, server.json);
         }
         Command::Idle { binary, seconds, json } => {
             report::print(&process::run(binary, Duration::from_secs(seconds)).await?, json);

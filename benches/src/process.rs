@@ -42,6 +42,8 @@ pub async fn run(binary: Option<PathBuf>, idle: Duration) -> Result<Vec<Figure>,
 struct Node {
     child: Child,
     sql: String,
+    /// Absent in releases before the SDK.
+    grpc: Option<String>,
 }
 
 /// A node with its own folder, for smoke tests of the other measurements.
@@ -64,6 +66,11 @@ impl TestNode {
     pub fn url(&self) -> String {
         format!("postgresql://meridian@{}/meridian", self.node.sql)
     }
+
+    #[must_use]
+    pub fn grpc_url(&self) -> Option<String> {
+        self.node.grpc.as_ref().map(|address| format!("http://{address}"))
+    }
 }
 
 impl Node {
@@ -82,7 +89,7 @@ impl Node {
         std::io::BufReader::new(stdout).read_line(&mut line)?;
         let announced: serde_json::Value = serde_json::from_str(&line)?;
         let sql = announced["sql"].as_str().ok_or("no SQL address announced")?.to_owned();
-        Ok(Self { child, sql })
+        Ok(Self { child, sql, grpc: announced["grpc"].as_str().map(str::to_owned) })
     }
 
     async fn wait_for_sql(&self) -> Result<(), Error> {

@@ -46,6 +46,16 @@ fn the_ways_of_drivers_and_changes_are_measured() {
 }
 
 #[test]
+fn the_sdk_is_measured_in_both_directions() {
+    let node = benches::process::TestNode::start().unwrap();
+    let url = node.grpc_url().unwrap();
+    for way in ["--typed", "--batch-rows=1000"] {
+        assert_eq!(value(&figures(&["sdk-write", "--url", &url, "--hosts=20", "--hours=1", way]), "rows"), 7200.0);
+    }
+    assert_eq!(value(&figures(&["sdk-read", "--url", &url, "--runs=1"]), "rows"), 7200.0);
+}
+
+#[test]
 fn statements_of_others_are_timed_one_by_one() {
     let node = benches::process::TestNode::start().unwrap();
     let timed = |statements: &str| {

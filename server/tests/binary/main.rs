@@ -44,6 +44,7 @@ mod released;
 mod roles;
 mod scenarios;
 mod schema_changes;
+mod sdk;
 mod security;
 mod sessions;
 mod silence;

@@ -1,4 +1,4 @@
-//! One node: a process with a folder and three ports that it keeps over restarts.
+//! One node: a process with a folder and four ports that it keeps over restarts.
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
@@ -26,7 +26,9 @@ pub struct NodeSpec {
 
 pub struct Node {
     spec: NodeSpec,
-    ports: [Port; 3],
+    ports: [Port; 4],
+    /// The first line of the latest start.
+    announced: serde_json::Value,
     child: Option<Child>,
     log: PathBuf,
     /// Present when the node owns its folder.
@@ -57,7 +59,14 @@ impl Node {
     /// Not yet started.
     pub fn new(spec: NodeSpec) -> Self {
         let log = spec.folder.with_extension("log");
-        Self { spec, ports: [Port::take(), Port::take(), Port::take()], child: None, log, _folder: None }
+        Self {
+            spec,
+            ports: std::array::from_fn(|_| Port::take()),
+            announced: serde_json::Value::Null,
+            child: None,
+            log,
+            _folder: None,
+        }
     }
 
     pub fn spec_mut(&mut self) -> &mut NodeSpec {
@@ -84,6 +93,10 @@ impl Node {
         self.ports[2].address()
     }
 
+    pub fn grpc_address(&self) -> String {
+        self.announced["grpc"].as_str().expect("a started access node").to_owned()
+    }
+
     pub fn process_id(&self) -> u32 {
         self.child.as_ref().map(Child::id).expect("a running node")
     }
@@ -91,7 +104,7 @@ impl Node {
     /// The command that starts this node.
     pub fn command(&self) -> Command {
         let mut command = binary();
-        let [sql, cluster, admin] = &self.ports;
+        let [sql, cluster, admin, grpc] = &self.ports;
         command.args(["start", "--json", "--role", self.spec.role]);
         if !self.spec.name.is_empty() {
             command.args(["--name", &self.spec.name]);
@@ -99,6 +112,7 @@ impl Node {
         command.arg("--data-dir").arg(&self.spec.folder);
         command.args(["--sql-listen", &sql.address(), "--cluster-listen", &cluster.address()]);
         command.args(["--admin-listen", &admin.address(), "--log-filter", "info,openraft=warn"]);
+        command.args(["--grpc-listen", &grpc.address()]);
         if !self.spec.join.is_empty() {
             command.args(["--join", &self.spec.join.join(",")]);
         }
@@ -127,6 +141,7 @@ impl Node {
         let stdout = child.stdout.take().expect("a pipe");
         BufReader::new(stdout).read_line(&mut line).expect("its first line");
         self.child = Some(child);
+        self.announced = serde_json::from_str(&line).unwrap_or_default();
         assert!(line.starts_with('{'), "{} did not start:\n{}", self.name(), self.log());
     }
 

@@ -1,0 +1,82 @@
+//! The port's address, and who may do what through it.
+
+use meridian_client::{Client, Options};
+
+use super::{numbers, texts, url};
+use crate::common::{Certs, Node, NodeSpec, Port};
+
+/// A node with TLS, at which `app` needs its password and `device` its certificate.
+pub(super) async fn guarded_node() -> (Node, Certs) {
+    let certs = Certs::new("setup --node n1=127.0.0.1");
+    let rules = "host all meridian 127.0.0.0/8 trust\nhostssl all device all cert\nhost all app all scram-sha-256\n";
+    std::fs::write(certs.path("rules"), rules).unwrap();
+    let node =
+        Node::start_with(&["--certs", &certs.path("n1"), &format!("--set=sql.access_rules={}", certs.path("rules"))]);
+    node.connect().await.run("CREATE USER app PASSWORD 'a:b'; CREATE USER device").await;
+    (node, certs)
+}
+
+#[tokio::test]
+async fn logins_follow_the_access_rules() {
+    let (node, certs) = guarded_node().await;
+    certs.create("create-client device");
+    let (pem, closed) = (|name| std::fs::read(certs.path(name)).unwrap(), Port::take());
+    let unverified = Options::new(format!("https://{}", node.grpc_address()));
+    let secure = |user, password| unverified.clone().root_certificates(pem("ca.crt")).credentials(user, password);
+    for (options, sqlstate) in [
+        (secure("app", "wrong"), "28P01"),
+        (secure("device", ""), "28000"),
+        (secure("nobody", ""), "28000"),
+        (unverified.clone(), "08001"),
+        (Options::new(format!("http://{}", closed.address())), "08001"),
+        (Options::new(node.grpc_address()), "22023"),
+    ] {
+        assert_eq!(Client::connect(options).await.unwrap_err().sqlstate, sqlstate);
+    }
+    let device = secure("device", "").certificate(pem("device/client.crt"), pem("device/client.key"));
+    assert_eq!(texts(Client::connect(device).await.unwrap().query("SELECT current_user", &[]).await).await, ["device"]);
+
+    let app = Client::connect(secure("app", "a:b")).await.unwrap();
+    app.execute("ALTER ROLE app PASSWORD 'new'", &[]).await.unwrap();
+    assert_eq!(app.execute("SELECT 1", &[]).await.unwrap_err().sqlstate, "28P01");
+}
+
+#[tokio::test]
+async fn a_writer_needs_insert_and_gains_nothing_else() {
+    let (node, sql, admin) = super::start().await;
+    sql.run("CREATE USER app; CREATE TABLE t (n bigint, author text DEFAULT current_user)").await;
+    let app = Client::connect(Options::new(url(&node)).credentials("app", "")).await.unwrap();
+    assert_eq!(app.write_once("t", &numbers([1]), "same", 1).await.unwrap_err().sqlstate, "42501");
+    sql.run("GRANT INSERT ON t TO app").await;
+    for client in [&app, &admin] {
+        assert_eq!(client.write_once("t", &numbers([1]), "same", 1).await, Ok(true));
+    }
+    assert_eq!(sql.rows("SELECT author FROM t ORDER BY 1").await, ["app", "meridian"]);
+    for statement in ["SELECT * FROM t", "SELECT * FROM _meridian.producers", "DELETE FROM _meridian.producers"] {
+        assert_eq!(app.execute(statement, &[]).await.unwrap_err().sqlstate, "42501", "{statement}");
+    }
+}
+
+#[tokio::test]
+async fn only_a_port_by_default_is_handed_over_to_another_node() {
+    let folder = tempfile::tempdir().unwrap();
+    let node = |name: &str, flags| {
+        Node::new(NodeSpec {
+            role: "all",
+            name: name.to_owned(),
+            folder: folder.path().join(name),
+            join: vec![],
+            flags,
+        })
+    };
+    let with_sql_at = |holder: &Node| node("second", vec![format!("--set=sql.listen={}", holder.grpc_address())]);
+    assert!(with_sql_at(&Node::start()).run_to_failure().stderr.contains("is in use"));
+
+    let first = Node::start_with(&["--set=grpc.listen="]);
+    Client::connect(url(&first)).await.unwrap();
+    let mut second = with_sql_at(&first);
+    second.run();
+    second.wait_ready();
+    assert!(first.log().contains("set `grpc.listen`"));
+    assert_eq!(first.connect().await.one("SELECT 1").await, "1");
+}

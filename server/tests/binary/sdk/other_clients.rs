@@ -1,0 +1,64 @@
+//! The Python package, and other people's clients: ADBC, influxdb-client and Prometheus.
+
+use std::path::Path;
+use std::process::Command;
+
+use super::access::guarded_node;
+use super::{start, url, wait_for};
+use crate::common::{Port, run};
+
+/// Runs a file of unit tests against a node at which `app` needs its password.
+async fn check(file: &str) {
+    let (node, certs) = guarded_node().await;
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("..");
+    let mut python = Command::new(root.join("target/python/bin/python"));
+    python.arg("-B").arg(root.join("server/tests/binary/sdk").join(file));
+    python
+        .env("PYTHONPATH", root.join("client/python"))
+        .env("ADDRESS", node.grpc_address())
+        .env("CERTS", certs.path(""));
+    let output = run(python);
+    assert!(output.code == Some(0) && output.stderr.contains("\nOK"), "{}\n{}", output.stdout, output.stderr);
+    node.assert_no_panic();
+}
+
+#[tokio::test]
+async fn the_python_package_writes_and_reads_frames() {
+    check("package_test.py").await;
+}
+
+#[tokio::test]
+async fn adbc_speaks_flight_sql() {
+    check("flight_test.py").await;
+}
+
+#[tokio::test]
+async fn points_arrive_over_http() {
+    check("http_test.py").await;
+}
+
+#[tokio::test]
+async fn prometheus_writes_what_it_scrapes() {
+    let (node, sql, _) = start().await;
+    let (folder, port) = (tempfile::tempdir().unwrap(), Port::take());
+    let configuration = serde_json::json!({
+        "global": { "scrape_interval": "1s" },
+        "scrape_configs": [{ "job_name": "node", "static_configs": [{ "targets": [node.admin_address()] }] }],
+        "remote_write": [{
+            "url": format!("{}/api/v1/write", url(&node)),
+            "queue_config": { "batch_send_deadline": "200ms" },
+        }],
+    });
+    std::fs::write(folder.path().join("prometheus.yml"), configuration.to_string()).unwrap();
+    let _prometheus = tokio::process::Command::new("prometheus")
+        .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address", &port.address()])
+        .current_dir(folder.path())
+        .kill_on_drop(true)
+        .spawn()
+        .expect("Prometheus is installed by the set-up of README.md");
+    let up = "SELECT labels->>'job', max(value) FROM prometheus \
+              WHERE name = 'up' AND time BETWEEN now() - INTERVAL '5 minutes' AND now() GROUP BY 1";
+    wait_for(&sql, up, "node|1").await;
+    assert_eq!(sql.one("SELECT hypertable_name FROM timescaledb_information.hypertables").await, "prometheus");
+    node.assert_no_panic();
+}
