@@ -11,25 +11,25 @@
 //! Modules in order; each uses only those above it.
 
 pub mod bridge;
+mod locks;
+mod request;
 mod gates;
 pub mod identity;
-mod lock_calls;
-mod locks;
-mod node;
 mod office;
-mod orders;
-mod outcomes;
-mod probe;
 mod renewals;
-mod request;
-mod retire;
+mod statement_error;
 mod scan;
 mod seal;
+mod upkeep;
 mod service;
+mod lock_calls;
+mod retire;
+mod orders;
+mod probe;
+mod node;
+mod outcomes;
 mod set_aside;
 mod settle;
-mod statement_error;
-mod upkeep;
 
 pub use node::{DataNode, DataNodeError, DataNodeOptions, SCAN_BYTES_MAX_DEFAULT};
 pub use orders::HEARTBEAT;

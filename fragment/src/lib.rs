@@ -9,22 +9,22 @@
 //!
 //! Modules in order; each uses only those above it.
 
-mod allowed;
+mod want;
 mod bound;
+mod leaf;
+mod metadata;
+mod trace;
 mod buckets;
-mod choose;
-mod codec;
 mod first_rows;
 mod functions;
-mod leaf;
-mod memory_pool;
-mod metadata;
-mod schemas;
-mod shared;
+mod allowed;
 mod sorted;
+mod choose;
+mod schemas;
+mod codec;
+mod memory_pool;
+mod shared;
 mod top_rows;
-mod trace;
-mod want;
 
 pub use allowed::{check_allowed, is_pushable};
 pub use bound::{Bound, bounds_of, neighbour};

@@ -1,8 +1,7 @@
 //! Execution of plans: tables as DataFusion sees them, scans that run as fragments on data nodes, the rule that moves
-//! operators into fragments, EXPLAIN, and streams that can be cancelled.
+//! operators into fragments, and EXPLAIN.
 //!
-//! Modules in order; each uses those above it. `catalog` is part of a circle: a statement's catalog hands out tables
-//! (`information`, `chunk_rows`) and functions (`upkeep`) that in turn read the catalog.
+//! Modules in order; each uses only those above it.
 
 pub(crate) mod prune;
 pub(crate) mod source;
@@ -12,16 +11,19 @@ pub(crate) mod table;
 
 pub(crate) mod origins;
 
-pub(crate) mod access;
+pub(crate) mod actor;
+pub(crate) mod maintenance;
 pub(crate) mod catalog;
+pub(crate) mod access;
+mod virtual_table;
 pub(crate) mod catalog_functions;
+pub(crate) mod relation;
 mod chunk_rows;
 pub(crate) mod information;
-pub(crate) mod relation;
 mod sequence_functions;
 pub(crate) mod system;
 pub(crate) mod upkeep;
-mod virtual_table;
+pub(crate) mod providers;
 
 mod aggregates;
 pub(crate) mod gap_fill;
@@ -37,7 +39,6 @@ pub(crate) mod fill;
 
 pub(crate) mod explain;
 pub(crate) mod heavy;
-pub(crate) mod stream;
 pub(crate) mod texts;
 
 #[cfg(test)]

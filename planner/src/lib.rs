@@ -3,20 +3,22 @@
 //! that run on data nodes, and a rest that runs here (`exec`). The result is an [`Outcome`]. The planner never opens a
 //! data file.
 //!
-//! Modules in order; each uses those above it.
+//! Modules in order; each uses only those above it.
 
 mod at_once;
 pub mod error;
+pub mod catalog_types;
 pub mod outcome;
 mod panics;
+
 pub mod settings;
 
 mod peers;
-
 mod activity;
 mod advisory;
 mod password;
 mod schedule;
+
 mod sequences;
 
 pub mod sql;
@@ -24,8 +26,8 @@ pub mod sql;
 pub mod exec;
 
 mod plan_cache;
-
 pub mod context;
+mod stream;
 pub mod session;
 
 pub mod gateway;

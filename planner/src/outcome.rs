@@ -10,8 +10,8 @@ use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
 
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
-use crate::sql::catalog_types::CatalogType;
 
 /// The batches of a result. Dropping the stream cancels the statement on all nodes.
 pub type RowStream = Pin<Box<dyn Stream<Item = Result<RecordBatch, SqlError>> + Send>>;

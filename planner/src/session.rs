@@ -1,7 +1,5 @@
 //! State of one connection: settings, prepared statements, the open transaction. Every door of the gateway executes its
 //! statements through a session, one at a time.
-//!
-//! Modules in order; each uses those above it.
 
 mod transaction;
 mod query;
@@ -45,6 +43,7 @@ mod cursors;
 mod parameter;
 mod roles;
 
+mod columns;
 mod statement;
 mod attempts;
 
@@ -67,7 +66,7 @@ pub(crate) use self::transaction::meta_deadline;
 use crate::activity::{Link, Present};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
-use crate::exec::access::Actor;
+use crate::exec::actor::Actor;
 use crate::exec::catalog::NamedTables;
 use crate::outcome::{Notice, Notices, Outcome, OutputColumn};
 use crate::panics::caught;

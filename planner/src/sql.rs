@@ -1,6 +1,7 @@
 //! SQL: from a text to statements, and from a query to a logical plan with PostgreSQL's meaning.
 //!
-//! Modules in order; each uses those above it.
+//! `parse` turns a text into a `statement`, with one module for each family of statements. `rewrite` changes the tree
+//! of a query, and `plan` lists the rules that follow.
 
 mod missing;
 
@@ -10,8 +11,6 @@ pub(crate) mod tokens;
 pub(crate) mod cut;
 pub(crate) mod statement;
 pub(crate) mod types;
-
-pub mod catalog_types;
 
 mod alter;
 pub(crate) mod change;
@@ -37,6 +36,7 @@ pub(crate) mod views;
 pub(crate) mod writes;
 
 pub(crate) mod calls;
+pub(crate) mod syntax;
 pub(crate) mod parse;
 
 pub(crate) mod parameters;
@@ -83,6 +83,7 @@ mod zeros;
 mod untyped;
 
 pub(crate) mod plan;
+pub(crate) mod set_arguments;
 pub(crate) mod set_function;
 
 pub use statement::Statement;

@@ -202,6 +202,62 @@ fn every_file_belongs_to_a_module() {
     });
 }
 
+#[test]
+fn modules_stand_in_the_order_that_their_head_claims() {
+    let files = source_files();
+    check_all(|path, source| {
+        if !source.text.contains("\n//! Modules in order; each uses") {
+            return vec![];
+        }
+        let parent = module_of(path);
+        let declared = source.code.iter().filter_map(|line| line.split_once("mod ")?.1.strip_suffix(';'));
+        let order: Vec<_> = declared.collect();
+        let place = |module: &[String]| {
+            let child = module.strip_prefix(parent.as_slice())?.first()?;
+            order.iter().position(|name| name == child)
+        };
+        let mut faults = Vec::new();
+        for file in &files {
+            let name = file.strip_prefix(root()).unwrap().to_str().unwrap();
+            let module = module_of(name);
+            let Some(own) = place(&module).filter(|_| !name.contains("tests")) else { continue };
+            let imports = imports(&std::fs::read_to_string(file).unwrap(), &module);
+            let later = imports.iter().filter_map(|import| place(import)).filter(|used| *used > own);
+            faults.extend(later.map(|used| format!("{name} uses the later module `{}`", order[used])));
+        }
+        faults
+    });
+}
+
+/// The package's folder, then the path of the module that a file holds.
+fn module_of(file: &str) -> Vec<String> {
+    let (package, within) = file.split_once("/src/").unwrap_or(("", file));
+    let names = within.trim_end_matches(".rs").split('/').filter(|name| !["lib", "main", "mod"].contains(name));
+    [package].into_iter().chain(names).map(str::to_owned).collect()
+}
+
+/// The items of its own package that a module imports outside of its tests, in the form of [`module_of`].
+fn imports(text: &str, module: &[String]) -> Vec<Vec<String>> {
+    let statements = text.split("\nuse ").skip(1).filter_map(|rest| rest.split(';').next());
+    let mut found = Vec::new();
+    for statement in statements.filter(|statement| statement.starts_with("crate::") || statement.starts_with("super::"))
+    {
+        let (stem, items) = statement.split_once("::{").unwrap_or((statement, ""));
+        for item in items.trim_end_matches('}').split(',') {
+            let mut path = module.to_vec();
+            for name in stem.split("::").chain(item.trim().split("::")).filter(|name| !name.is_empty()) {
+                match name {
+                    "crate" => path.truncate(1),
+                    "super" => path.truncate(path.len() - 1),
+                    name => path.push(name.to_owned()),
+                }
+            }
+            found.push(path);
+        }
+    }
+    found
+}
+
 /// Rules that comments cite, with their lines.
 fn cited_rules(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let comments = text.lines().enumerate().filter(|(_, line)| line.trim_start().starts_with("//"));
@@ -479,6 +535,14 @@ mod planted {
         let manifest =
             "[dependencies]\nmeridian-proto = \"1\"\n[dev-dependencies]\nmeridian-planner = \"1\"\ntokio = \"1\"\n";
         assert_eq!(wrong_arrows(manifest, &["proto"]), ["planner"]);
+    }
+
+    #[test]
+    fn imports_are_followed_to_their_modules() {
+        let text = "//! A head.\nuse std::fmt;\nuse super::{b, c::D};\nuse crate::e::F;\n    use crate::g;";
+        let found = imports(text, &module_of("meta/src/log/a.rs"));
+        let found: Vec<_> = found.iter().map(|path| path.join("/")).collect();
+        assert_eq!(found, ["meta/log/b", "meta/log/c/D", "meta/e/F"]);
     }
 
     #[test]

@@ -8,10 +8,11 @@ pub mod subject;
 
 pub mod credentials;
 
+pub mod local;
 pub mod channel;
 pub mod coordinator;
+pub mod view;
 pub mod data;
-pub mod local;
 pub mod meta;
 mod open;
 pub mod scan;
@@ -19,7 +20,6 @@ pub mod seal;
 pub mod split;
 pub mod transaction;
 pub mod upkeep;
-pub mod view;
 pub mod watch;
 
 use std::sync::Arc;

@@ -6,8 +6,8 @@
 
 mod time_template;
 
-mod time_reading;
 mod time_writing;
+mod time_reading;
 
 mod number_template;
 

@@ -16,8 +16,8 @@ pub mod zone;
 
 pub mod format;
 
-mod datetime;
 mod types;
+mod datetime;
 
 pub mod builder;
 pub mod encoder;

@@ -5,30 +5,21 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use datafusion::catalog::TableProvider;
 use datafusion::datasource::{ViewTable, provider_as_source};
-use datafusion::logical_expr::{LogicalPlanBuilder, ScalarUDF};
+use datafusion::logical_expr::LogicalPlanBuilder;
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
-use meridian_proto::object::{Comment, Object, ObjectKind, View};
+use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{ColumnId, SqlType, TableId};
+use meridian_proto::{ColumnId, TableId};
 
-use super::access::Actor;
-use super::chunk_rows::rows_of;
-use super::information::{TIMESCALEDB_INFORMATION, information_table};
+use super::actor::Actor;
+use super::maintenance::Upkeep;
 use super::source::FragmentSource;
-use super::system::{self, StatementObjects, system_table};
 use super::table::{MeridianTable, TableReader};
-use super::upkeep::{self, Upkeep};
-use super::{catalog_functions, sequence_functions};
 use crate::activity::Activity;
 use crate::error::SqlError;
 use crate::settings::Settings;
-use crate::sql::enums::{EnumType, Enums};
-use crate::sql::environment::Environment;
-use crate::sql::identifiers::Objects;
-use crate::sql::plan::Relations;
-use crate::sql::set_function::SetCall;
 use crate::sql::statement::{Name, TEMPORARY};
 
 pub(crate) const PUBLIC: &str = "public";
@@ -131,6 +122,8 @@ pub(crate) struct StatementCatalog {
     pub actor: Arc<Actor>,
     pub overlay: Arc<Overlay>,
     pub source: Arc<dyn FragmentSource>,
+    /// Whether a name is a relation of `pg_catalog`, which hides tables of other schemas.
+    pub is_system_name: fn(&str) -> bool,
     pub upkeep: Arc<dyn Upkeep>,
     pub database: String,
     /// Schemas in which names without one are searched, after the temporary schema.
@@ -177,7 +170,7 @@ impl NamedTables {
 impl StatementCatalog {
     /// Finds the table with this name.
     pub(crate) fn resolve(&self, name: &Name) -> Option<Arc<Table>> {
-        if name.schema.is_none() && system::is_system_name(&name.name) {
+        if name.schema.is_none() && (self.is_system_name)(&name.name) {
             return None;
         }
         let table = self.overlay.find(&self.view, self.namespace_of(name)?, &name.name)?;
@@ -232,7 +225,7 @@ impl StatementCatalog {
         Arc::new(MeridianTable::new(Arc::clone(table), self.reader()))
     }
 
-    fn provider(&self, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
+    pub(super) fn provider(&self, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {
         let rows = self.stored_rows(table);
         if !has_hidden(table) {
             return Some(rows);
@@ -276,74 +269,5 @@ impl StatementCatalog {
             Some(_) => SqlError::new("42809", format!("\"{}\" is not a table", name.name)),
             None => name.not_found(),
         })
-    }
-}
-
-impl Relations for StatementCatalog {
-    fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
-        self.check_read(schema, name)
-    }
-
-    fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {
-        // A view's text names the schema of every relation outside of `public`.
-        Some(Box::new(Self { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..self.of_view(schema, name) }))
-    }
-
-    fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>> {
-        if let Some((_, rows)) = self.overlay.results.iter().rev().find(|(result, _)| result == name) {
-            return Some(Arc::clone(rows));
-        }
-        if let Some(table) = system_table(self, schema, name) {
-            return Some(table);
-        }
-        if schema == Some(TIMESCALEDB_INFORMATION) {
-            return information_table(self, name);
-        }
-        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        self.resolve(&name).map_or_else(|| system::sequence_table(self, &name), |table| self.provider(&table))
-    }
-
-    fn view(&self, schema: Option<&str>, name: &str) -> Option<View> {
-        let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        match &self.object(&name)?.kind {
-            ObjectKind::View(view) => Some(view.clone()),
-            ObjectKind::Sequence(_) | ObjectKind::Enum(_) | ObjectKind::Schema => None,
-        }
-    }
-
-    fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
-        upkeep::find(name, self, environment)
-            .or_else(|| catalog_functions::find(name, self, environment))
-            .or_else(|| system::find_function(name, self, environment))
-            .or_else(|| sequence_functions::find(name, self, environment))
-    }
-
-    fn table_function(&self, name: &str) -> Option<Arc<dyn TableProvider>> {
-        (name == system::KEYWORDS).then(system::keywords)
-    }
-
-    fn objects(&self) -> Arc<dyn Objects> {
-        Arc::new(StatementObjects::new(self.clone()))
-    }
-
-    fn enums(&self) -> Enums {
-        let of = |object: &Arc<Object>| {
-            let ObjectKind::Enum(labels) = &object.kind else { return None };
-            let (namespace, name) = (object.namespace.clone(), object.name.clone());
-            let is_visible = self.namespace_of(&Name { schema: None, name: name.clone() }) == Some(&namespace);
-            Some(Arc::new(EnumType { oid: object.oid, namespace, name, is_visible, labels: labels.clone() }))
-        };
-        Enums(self.overlay.objects_of(&self.view).filter_map(of).collect())
-    }
-
-    fn time_type(&self, relation: &str) -> Result<SqlType, SqlError> {
-        let table = self.hypertable(relation)?;
-        let time = table.hypertable().and_then(|hypertable| table.schema.column(hypertable.time_column));
-        time.map(|column| column.sql_type.clone())
-            .ok_or_else(|| SqlError::new("XX000", format!("table \"{}\" has no time column", table.name)))
-    }
-
-    fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
-        rows_of(self, call)
     }
 }

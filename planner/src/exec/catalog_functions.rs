@@ -30,10 +30,10 @@ use self::policies::Policy;
 pub(crate) use self::policies::call_of;
 pub(super) use self::views::{JobView, job_errors, job_stats, jobs_view};
 use super::catalog::StatementCatalog;
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::outcome::Notice;
 use crate::sql::calls::hidden_name;
-use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
 

@@ -12,7 +12,7 @@ use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{ColumnId, SqlType};
 
-use super::access::role_name;
+use super::actor::role_name;
 use super::catalog::StatementCatalog;
 use super::catalog_functions::{JobView, job_errors, job_stats, jobs_view};
 use super::chunk_rows::{data_nodes_of, node_name};

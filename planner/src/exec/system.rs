@@ -1,8 +1,5 @@
 //! PostgreSQL's system catalogs, `pg_catalog` and `information_schema`, and the functions that clients call on them.
 //! Their rows are computed from the statement's own catalog. Queries on them are planned and executed like any other.
-//!
-//! Modules in order; each uses those above it. `definitions`, `fixed` and `types` use one another, and so do
-//! `functions` and `privileges`.
 
 mod definitions;
 mod fixed;

@@ -37,12 +37,13 @@ use meridian_proto::{ChunkId, JobId, Refusal, SqlType, TableId};
 
 use super::catalog::{NamedTables, Overlay, StatementCatalog};
 use super::gap_fill::Planner;
+use super::maintenance::Upkeep;
 use super::prune::Target;
 use super::prune::tests::view;
 use super::rules::distribute;
 use super::source::{FragmentSource, PlannedFragment, Traffic};
-use super::upkeep::Upkeep;
 use crate::error::SqlError;
+use crate::exec::system::is_system_name;
 use crate::outcome::OutputColumn;
 use crate::plan_cache::tests::check_kept;
 use crate::sql::environment::Environment;
@@ -182,10 +183,11 @@ impl Bench {
         let source = Arc::new(MemorySource { view: Arc::clone(&view), tables, returned, compressed });
         let environment = environment(zone);
         let catalog = StatementCatalog {
-            actor: Arc::new(crate::exec::access::Actor::superuser()),
+            actor: Arc::new(crate::exec::actor::Actor::superuser()),
             view,
             overlay: Arc::new(Overlay::default()),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
+            is_system_name,
             upkeep: Arc::clone(&source) as Arc<dyn Upkeep>,
             database: "meridian".to_owned(),
             search_path: vec!["public".to_owned()],

@@ -2,10 +2,8 @@
 //! `hypertable_size`, `approximate_row_count`. They are asynchronous functions, and may occur anywhere in a plan.
 
 use std::collections::BTreeMap;
-use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, PoisonError};
-use std::time::Duration;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, StringArray};
 use arrow::datatypes::{DataType, Int32Type, Int64Type, UInt32Type};
@@ -15,58 +13,24 @@ use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
 use datafusion::logical_expr::{
     ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
-use futures::future::BoxFuture;
-use futures::{FutureExt, StreamExt, TryStreamExt, stream};
-use meridian_client::cluster::{ChunkSizes, Maintained, Maintenance};
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_client::cluster::{ChunkSizes, Maintenance};
 use meridian_proto::catalog::{Chunk, Table};
-use meridian_proto::command::{Command, Reply};
-use meridian_proto::{ChunkId, Refusal, SqlType};
-use tokio::time::Instant;
+use meridian_proto::{ChunkId, SqlType};
 
 use super::catalog::StatementCatalog;
 use super::relation::{Relation, qualified_chunk_name};
-use super::source::ClusterSource;
 use super::system::StatementObjects;
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::outcome::Notice;
 use crate::sql::calls::{hidden_name, no_such_function};
-use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
 use crate::sql::identifiers::Objects;
 
 /// Number of chunks that a statement rewrites at the same time. Consecutive chunks are mostly on different shards.
 const CHUNKS_AT_A_TIME: usize = 8;
-/// Maximum wait for the catalog to take a change.
-const PROPOSE_WAIT: Duration = Duration::from_secs(15);
-
-/// Rewrites and measures chunks on their data nodes, and changes the catalog.
-pub(crate) trait Upkeep: fmt::Debug + Send + Sync {
-    fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>>;
-
-    /// Sizes of these chunks. Chunks that no longer exist are left out.
-    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>>;
-
-    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>>;
-}
-
-impl Upkeep for ClusterSource {
-    fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>> {
-        let cluster = self.cluster.clone();
-        async move { cluster.maintain_chunk(chunk, maintenance).await }.boxed()
-    }
-
-    fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>> {
-        let cluster = self.cluster.clone();
-        async move { cluster.sizes_of(&chunks).await }.boxed()
-    }
-
-    fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>> {
-        let cluster = self.cluster.clone();
-        async move { Ok(cluster.meta.propose(command, Instant::now() + PROPOSE_WAIT).await?.0) }.boxed()
-    }
-}
-
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {
     Maintain(MaintenanceCall),

@@ -17,7 +17,7 @@ use tracing::{debug, info, warn};
 
 use crate::context::GatewayContext;
 use crate::error::SqlError;
-use crate::exec::access::role_name;
+use crate::exec::actor::role_name;
 use crate::exec::catalog_functions::call_of;
 use crate::outcome::Outcome;
 use crate::schedule::{after_failure, after_success, length_us};

@@ -29,9 +29,9 @@ use crate::sql::cut::Cut;
 use crate::sql::environment::Environment;
 use crate::sql::functions::convert::reads_times;
 use crate::sql::holes::{Hole, Opening, holes_as_functions};
-use crate::sql::parse::parse_query_text;
 use crate::sql::plan::Planning;
 use crate::sql::statement::Name;
+use crate::sql::syntax::parse_query_text;
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.
 const VARIANTS_MAX: usize = 8;

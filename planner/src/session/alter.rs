@@ -11,9 +11,9 @@ use super::Session;
 use super::ddl::done;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::exec::stream::cancellable;
 use crate::outcome::Outcome;
 use crate::sql::statement::AlterTable;
+use crate::stream::cancellable;
 
 impl Session {
     pub(super) async fn alter_table(

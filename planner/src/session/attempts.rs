@@ -14,9 +14,9 @@ use super::Session;
 use super::transaction::Open;
 use crate::error::SqlError;
 use crate::exec::catalog::NamedTables;
-use crate::exec::stream::cancellable;
 use crate::outcome::Outcome;
 use crate::sql::statement::Statement;
+use crate::stream::cancellable;
 
 /// Most attempts of a statement. Each writer of a contended row may win before this one does.
 const ATTEMPTS_MAX: u32 = 500;

@@ -32,11 +32,11 @@ use super::statement::{Described, learn_all};
 use super::write::{learn, literals};
 use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, has_hidden};
-use crate::exec::stream::start;
 use crate::outcome::{Outcome, RowStream};
 use crate::sql::change::{Change, STORED, is_default, parameter_number, value_name};
 use crate::sql::plan::{Planning, bind};
 use crate::sql::returning::Returning;
+use crate::stream::start;
 
 /// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;

@@ -21,9 +21,9 @@ use super::workspace::{path, sequence_owner};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::sql::constraints::columns_in;
-use crate::sql::parse::parse_expression;
 use crate::sql::sequences::SequenceChange;
 use crate::sql::statement::Statement;
+use crate::sql::syntax::parse_expression;
 use crate::sql::table_change::{NewColumn, NewType};
 use crate::sql::views::may_name;
 

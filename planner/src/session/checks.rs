@@ -10,8 +10,8 @@ use meridian_proto::constraint::ConstraintKind;
 
 use super::copy_condition::loose_columns;
 use crate::error::SqlError;
-use crate::sql::parse::parse_expression;
 use crate::sql::plan::Planning;
+use crate::sql::syntax::parse_expression;
 
 pub(super) struct Check {
     pub name: String,

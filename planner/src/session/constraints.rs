@@ -14,8 +14,8 @@ use super::ddl::relation_exists;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::sql::constraints::{ConstraintSpec, SpecKind, columns_in};
-use crate::sql::parse::parse_expression;
 use crate::sql::statement::Name;
+use crate::sql::syntax::parse_expression;
 
 /// Maximum length of a name in bytes, as in PostgreSQL.
 const NAME_BYTES_MAX: usize = 63;

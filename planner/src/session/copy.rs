@@ -14,10 +14,10 @@ use super::query::PlannedQuery;
 use super::rows::{RowMaker, positions, why_generated};
 use super::sink::Sink;
 use crate::error::SqlError;
-use crate::exec::stream::start;
 use crate::outcome::{CopyIn, Outcome};
 use crate::sql::plan::Planning;
 use crate::sql::statement::{CopyFrom, CopyTo};
+use crate::stream::start;
 
 /// State of a COPY FROM STDIN between its batches.
 pub(super) struct CopyState {

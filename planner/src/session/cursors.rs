@@ -17,9 +17,9 @@ use self::rows::CursorRows;
 use super::Session;
 use super::query::PlannedQuery;
 use crate::error::SqlError;
-use crate::exec::stream::{cancellable, start};
 use crate::outcome::{Outcome, OutputColumn, RowStream};
 use crate::sql::statement::{Declare, Direction};
+use crate::stream::{cancellable, start};
 
 /// The cursors of a session.
 #[derive(Default)]

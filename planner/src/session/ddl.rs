@@ -18,10 +18,10 @@ use super::rows::RowMaker;
 use super::transaction::meta_deadline;
 use crate::error::SqlError;
 use crate::exec::catalog::{PUBLIC, StatementCatalog, without_hidden};
-use crate::exec::stream::check;
 use crate::outcome::Outcome;
-use crate::sql::parse::parse_query_text;
 use crate::sql::statement::{Name, TEMPORARY};
+use crate::sql::syntax::parse_query_text;
+use crate::stream::check;
 
 pub(super) fn done(tag: &str) -> Outcome {
     Outcome::Done { tag: tag.to_owned() }

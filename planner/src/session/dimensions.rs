@@ -9,13 +9,13 @@ use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::statement::schema_of;
+use super::columns::schema_of;
 use super::transaction::Moment;
 use super::workspace::path;
 use crate::error::SqlError;
-use crate::exec::stream::ready;
 use crate::outcome::{Outcome, record_field};
 use crate::sql::statement::SpaceCall;
+use crate::stream::ready;
 
 impl Session {
     pub(super) async fn change_space(

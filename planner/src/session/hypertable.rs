@@ -13,16 +13,16 @@ use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::columns::schema_of;
 use super::constraints::{foreign_to_hypertable, ids, referring};
-use super::statement::schema_of;
 use super::transaction::meta_deadline;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::exec::stream::{check, ready};
 use crate::outcome::{Outcome, record_field};
 use crate::sql::hypertable::partition_count;
-use crate::sql::parse::parse_query_text;
 use crate::sql::statement::{ChunkInterval, HypertableCall};
+use crate::sql::syntax::parse_query_text;
+use crate::stream::{check, ready};
 
 /// Sealed chunks with their epochs.
 type Seals = Vec<(ChunkId, Epoch)>;

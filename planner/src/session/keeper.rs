@@ -26,8 +26,8 @@ use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::look_up::rows_like;
 use crate::exec::source::{ClusterSource, ReadStamp};
-use crate::exec::stream::{cancellable, start};
 use crate::sql::environment::Environment;
+use crate::stream::{cancellable, start};
 
 pub(super) struct Keeper {
     pub gateway: Arc<GatewayContext>,

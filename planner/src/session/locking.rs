@@ -20,9 +20,9 @@ use super::sink::commit_own;
 use super::transaction::Moment;
 use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, has_hidden};
-use crate::exec::stream::ready;
 use crate::outcome::Outcome;
 use crate::sql::locking::{LockingQuery, RowWait};
+use crate::stream::ready;
 
 /// The rows of a query, each followed by the rows of the tables to lock.
 struct Candidates {

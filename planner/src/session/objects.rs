@@ -20,8 +20,8 @@ use super::dependents::check_no_cycle;
 use crate::error::SqlError;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::outcome::Outcome;
-use crate::sql::parse::parse_query_text;
 use crate::sql::statement::{CreateObject, DropObjects, Dropped, Name, NewObject, TEMPORARY};
+use crate::sql::syntax::parse_query_text;
 use crate::sql::views::map_relations;
 
 impl Session {

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
 
 use super::Session;
-use super::statement::{schema_of, text_column};
+use super::columns::{schema_of, text_column};
 use crate::error::SqlError;
-use crate::exec::stream::ready;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::settings::Settings;
 use crate::sql::statement::SetValue;
+use crate::stream::ready;
 
 impl Session {
     pub(super) fn set(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {

@@ -16,8 +16,8 @@ use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
 use super::Session;
+use super::columns::text_column;
 use super::parameter::texts;
-use super::statement::text_column;
 use super::temporary::Temporary;
 use super::transaction::{Moment, meta_deadline};
 use crate::error::SqlError;
@@ -28,7 +28,7 @@ use crate::exec::open_scan::OpenCatalog;
 use crate::exec::origins::traced_columns;
 use crate::exec::rules::distribute;
 use crate::exec::source::{ClusterSource, FragmentSource, ReadStamp};
-use crate::exec::stream::{cancellable, check, start};
+use crate::exec::system::is_system_name;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
 use crate::sql::environment::Environment;
@@ -36,6 +36,7 @@ use crate::sql::functions::session::clock_us;
 use crate::sql::parameters::with_places;
 use crate::sql::plan::{Planning, bind};
 use crate::sql::statement::{ExplainOptions, Query, Statement};
+use crate::stream::{cancellable, check, start};
 
 /// A query that is ready to be executed.
 pub(super) struct PlannedQuery {
@@ -85,6 +86,7 @@ impl Session {
             view,
             overlay: Arc::new(overlay),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
+            is_system_name,
             upkeep: source,
             database: self.database.clone(),
             search_path,

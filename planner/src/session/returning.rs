@@ -17,10 +17,10 @@ use super::query::{PlannedQuery, analyse};
 use super::statement::{Described, learn_all, or_texts};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::exec::stream::ready;
 use crate::outcome::Outcome;
 use crate::sql::plan::output_columns;
 use crate::sql::returning::{Returning, WRITTEN};
+use crate::stream::ready;
 
 /// The rows that a statement has written or deleted: the table's columns, then any carried from other tables.
 pub(super) struct Written<'a> {

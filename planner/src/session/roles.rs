@@ -19,7 +19,7 @@ use super::Session;
 use super::ddl::done;
 use super::rows::constant_of;
 use crate::error::SqlError;
-use crate::exec::access::{Actor, role_id};
+use crate::exec::actor::{Actor, role_id};
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::outcome::Outcome;
 use crate::password::verifier_of;

@@ -29,8 +29,8 @@ use crate::sql::change::is_default;
 use crate::sql::constraints::columns_in;
 use crate::sql::enums::EnumType;
 use crate::sql::functions::convert::{constant, from_text, to_text as text_of};
-use crate::sql::parse::parse_expression;
 use crate::sql::plan::Planning;
+use crate::sql::syntax::parse_expression;
 
 /// Builds whole rows of a table from the columns that a statement provides.
 pub(super) struct RowMaker {

@@ -1,18 +1,19 @@
 //! Dispatches a statement to the code that executes it, and describes its result in advance.
 
-use arrow::datatypes::{DataType, Field, Schema};
+use arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::columns::{column, text_column};
 use super::parameter::{show_all_columns, show_columns};
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::system::EXTENSION;
 use crate::outcome::{Outcome, OutputColumn};
-use crate::sql::catalog_types::CatalogType;
-use crate::sql::parse::parse_query_text;
 use crate::sql::statement::{HypertableCall, SpaceCall, Statement};
+use crate::sql::syntax::parse_query_text;
 
 /// The types of a statement's parameters, and the columns of its result if it has one.
 pub(super) type Described = (Vec<SqlType>, Option<Vec<OutputColumn>>);
@@ -190,21 +191,6 @@ impl Session {
             _ => (plain, None),
         })
     }
-}
-
-pub(super) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
-    let typmod = sql_type.typmod();
-    OutputColumn { name: name.to_owned(), sql_type, catalog_type: None, typmod, table_oid: 0, attnum: 0 }
-}
-
-pub(super) fn text_column(name: &str) -> OutputColumn {
-    column(name, SqlType::Text)
-}
-
-/// The Arrow schema of these columns.
-pub(super) fn schema_of(columns: &[OutputColumn]) -> Schema {
-    let field = |column: &OutputColumn| column.sql_type.field(&column.name, true);
-    Schema::new(columns.iter().map(field).collect::<Vec<Field>>())
 }
 
 impl HypertableCall {

@@ -12,12 +12,13 @@ use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::columns::{schema_of, text_column};
 use super::returning::relation_of;
-use super::statement::{Described, learn_all, schema_of, text_column};
+use super::statement::{Described, learn_all};
 use crate::error::SqlError;
-use crate::exec::stream::ready;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::sql::writes::{Steps, step_name};
+use crate::stream::ready;
 
 impl Session {
     pub(super) async fn run_steps(

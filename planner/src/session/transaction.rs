@@ -18,10 +18,10 @@ use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::catalog::{Deferred, NamedTables, Overlay};
 use crate::exec::source::ReadStamp;
-use crate::exec::stream::cancellable;
 use crate::outcome::Outcome;
 use crate::sql::functions::session::clock_us;
 use crate::sql::statement::{Isolation, Statement, TransactionModes};
+use crate::stream::cancellable;
 
 /// Maximum wait for the meta group. After that a statement fails with 57P03.
 pub(super) const META_TIMEOUT: Duration = Duration::from_secs(15);

@@ -20,12 +20,12 @@ use super::query::{check_parameters, types_of};
 use super::rows::{RowMaker, assign, read_by};
 use super::sink::Sink;
 use crate::error::SqlError;
-use crate::exec::stream::cancellable;
 use crate::exec::texts::texts_of;
 use crate::sql::functions::convert::cast_value;
 use crate::sql::insert_values::{Cell, Values};
-use crate::sql::parse::parse_expression;
 use crate::sql::plan::{Planning, bind, one_row};
+use crate::sql::syntax::parse_expression;
+use crate::stream::cancellable;
 
 /// Maximum number of expressions in VALUES that are evaluated by one plan.
 const CELLS_PER_PLAN: usize = 500;

@@ -18,7 +18,7 @@ use super::hypertable::seals_of;
 use super::transaction::{Open, meta_deadline};
 use crate::error::SqlError;
 use crate::exec::catalog::without_hidden;
-use crate::exec::stream::cancellable;
+use crate::stream::cancellable;
 
 impl Open {
     /// Adds a command to those that are proposed at the commit, and shows its effect to later statements.

@@ -24,12 +24,12 @@ use super::sink::Sink;
 use super::statement::{Described, learn_all};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::exec::stream::{check, start};
 use crate::outcome::Outcome;
 use crate::sql::insert_values::{Cell, Values};
 use crate::sql::parameters::with_places;
 use crate::sql::plan::{Planning, bind, one_row, parameter_types};
 use crate::sql::statement::{ConflictTarget, Insert, InsertSource};
+use crate::stream::{check, start};
 
 /// Number of rows of a VALUES list that are sent in one batch.
 const BATCH_ROWS: usize = 65_536;

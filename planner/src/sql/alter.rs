@@ -5,8 +5,8 @@ use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::compression::{CompressionChange, OrderByName};
 
-use super::parse::parse_sql;
 use super::statement::{AlterTable, CompressionOptions, Name, Statement};
+use super::syntax::parse_sql;
 use super::table_change::{self, TableChange};
 use super::tokens::{Cursor, tokenize};
 use crate::error::SqlError;

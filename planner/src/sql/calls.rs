@@ -363,7 +363,7 @@ mod tests {
     use super::*;
 
     fn filled(name: &str, call: &str) -> Result<String, SqlError> {
-        let Expr::Function(function) = super::super::parse::parse_expression(call).unwrap() else { panic!() };
+        let Expr::Function(function) = super::super::syntax::parse_expression(call).unwrap() else { panic!() };
         let FunctionArguments::List(list) = &function.args else { panic!() };
         let args = Callable::find(name).unwrap().arguments(&list.args)?;
         Ok(args.iter().map(ToString::to_string).collect::<Vec<_>>().join(", "))

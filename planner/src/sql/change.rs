@@ -8,9 +8,9 @@ use datafusion::sql::sqlparser::ast;
 use meridian_proto::catalog::Table;
 
 use super::ddl::{identifier, object_name};
-use super::parse::{parse_expression, parse_query_text, parse_sql};
 use super::returning::Returning;
 use super::statement::{ConflictTarget, ConflictUpdate, Name, OnConflict, Statement};
+use super::syntax::{parse_expression, parse_query_text, parse_sql};
 use super::tokens::Cursor;
 use crate::error::SqlError;
 

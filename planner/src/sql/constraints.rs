@@ -9,8 +9,8 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::constraint::{Key, ReferenceAction};
 
 use super::ddl::{identifier, object_name};
-use super::parse::parse_expression;
 use super::statement::Name;
+use super::syntax::parse_expression;
 use super::tokens::{offset_of, slice, tokenize};
 use crate::error::SqlError;
 

@@ -7,8 +7,8 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
 
-use super::parse::{parse_query, parse_query_text};
 use super::statement::{CopyFrom, CopyTo, Name, Statement};
+use super::syntax::{parse_query, parse_query_text};
 use super::tokens::{Cursor, slice};
 use crate::error::SqlError;
 

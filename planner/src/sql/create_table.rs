@@ -5,8 +5,8 @@ use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 
 use super::ddl::create_table;
-use super::parse::{parse_query, parse_sql};
 use super::statement::{CreateTable, CreateTableAs, Like, Name, OnCommit, Statement, TEMPORARY};
+use super::syntax::{parse_query, parse_sql};
 use super::tokens::Cursor;
 use crate::error::SqlError;
 

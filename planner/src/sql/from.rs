@@ -13,7 +13,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::ddl::identifier;
 use super::names::column_name;
-use super::parse::parse_query_text;
+use super::syntax::parse_query_text;
 use crate::error::SqlError;
 
 /// Returns the names of the columns of `SELECT *` from a query; `None` if the query cannot be planned by itself.

@@ -551,7 +551,7 @@ fn constant_of(expr: &ast::Expr) -> Option<(&ValueWithSpan, Option<SqlType>)> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parse::parse_query_text;
+    use super::super::syntax::parse_query_text;
     use super::*;
 
     fn lifted(text: &str) -> (String, Vec<usize>) {

@@ -21,8 +21,8 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use meridian_proto::SqlType;
 
-use super::catalog_types::CatalogType;
 use super::errors::external;
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 
 /// Looks up catalog objects for a statement.

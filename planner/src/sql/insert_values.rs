@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{self, UnaryOperator, Value};
 use meridian_proto::SqlType;
 
 use super::change::{has_query, is_default, parameter_number};
-use super::parse::parse_expression;
+use super::syntax::parse_expression;
 use crate::error::SqlError;
 
 /// Longest name of a type in a cast that is read without the parser: `timestamp without time zone`.

@@ -7,9 +7,9 @@ use meridian_proto::catalog::Table;
 
 use super::change::{Target, numbered_items};
 use super::ddl::{identifier, object_name};
-use super::parse::parse_query_text;
 use super::returning::factors;
 use super::statement::Name;
+use super::syntax::parse_query_text;
 use crate::error::SqlError;
 
 #[derive(Clone, Debug)]

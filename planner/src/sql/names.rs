@@ -150,7 +150,7 @@ fn type_name(data_type: &DataType) -> String {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parse::parse_expression;
+    use super::super::syntax::parse_expression;
     use super::*;
 
     #[test]
@@ -178,7 +178,7 @@ mod tests {
 
     #[test]
     fn names_that_occur_twice_are_told_apart_and_shown_alike() {
-        let query = super::super::parse::parse_query_text("SELECT a, a, count(*), count(b) FROM t").unwrap();
+        let query = super::super::syntax::parse_query_text("SELECT a, a, count(*), count(b) FROM t").unwrap();
         let mut query = (*query).clone();
         name_columns(&mut query);
         let SetExpr::Select(select) = query.body.as_ref() else { panic!() };

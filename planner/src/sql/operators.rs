@@ -17,7 +17,6 @@ use meridian_hyperfunctions::parts::extract;
 use meridian_hyperfunctions::times::{interval_divide, interval_multiply};
 use meridian_proto::SqlType;
 
-use super::catalog_types::CatalogType;
 use super::enums::Enums;
 use super::environment::Environment;
 use super::errors::{external, is_field_access, no_arithmetic};
@@ -30,6 +29,7 @@ use super::numerics::{self, Replaced};
 use super::rewrite::{AFFIRM, IS_DISTINCT, IS_NOT_DISTINCT, NEGATE, parse_quantified};
 use super::types::cast_field;
 use super::{arrays, json};
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 
 /// Plans the type names of casts.

@@ -10,9 +10,9 @@ use datafusion::sql::sqlparser::ast::{
 };
 use meridian_proto::SqlType;
 
-use super::catalog_types::CatalogType;
 use super::statement::Query;
 use super::types::sql_type;
+use crate::catalog_types::CatalogType;
 
 /// Completes the `known` types with those that follow from casts and from LIMIT, OFFSET and FETCH.
 pub(crate) fn with_places(query: &ast::Query, known: &[Option<SqlType>]) -> Vec<Option<SqlType>> {
@@ -161,7 +161,7 @@ fn unlimited(sql_type: SqlType) -> SqlType {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parse::parse_query_text;
+    use super::super::syntax::parse_query_text;
     use super::*;
 
     #[test]

@@ -4,14 +4,12 @@
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
-use datafusion::sql::sqlparser::keywords::Keyword;
-use datafusion::sql::sqlparser::parser::{Parser, ParserError};
-use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan};
+use datafusion::sql::sqlparser::parser::Parser;
+use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_proto::SqlType;
 
 use super::alter::alter_table;
 use super::calls::procedure_call;
-use super::catalog_types::CatalogType;
 use super::copy::parse_copy;
 use super::cursors::{close, declare, fetch};
 use super::ddl::{identifier, object_name};
@@ -23,10 +21,12 @@ use super::statement::{
     CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Isolation, Name, NewObject, OnCommit, Query,
     SetValue, Statement, TransactionModes,
 };
-use super::tokens::{Cursor, position_of, slice, split, syntax_error, tokenize};
+use super::syntax::{parse_query, parse_query_text, parse_sql, parser_error};
+use super::tokens::{Cursor, slice, split, syntax_error, tokenize};
 use super::types::sql_type;
 use super::vacuum::vacuum;
 use super::{change, create_table, roles, sequences, table_change, writes};
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 
 /// Parses a text with any number of statements.
@@ -38,18 +38,6 @@ pub(crate) fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
     pieces.iter().map(|tokens| parse_tokens(text, tokens)).collect()
 }
 
-/// Parses the tokens of a single query.
-pub(super) fn parse_query(text: &str, tokens: &[TokenWithSpan]) -> Result<Arc<ast::Query>, SqlError> {
-    match parse_sql(text, tokens)? {
-        ast::Statement::Query(query) => Ok(query.into()),
-        _ => Err(syntax_error(text, tokens.first())),
-    }
-}
-
-pub(crate) fn parse_query_text(text: &str) -> Result<Arc<ast::Query>, SqlError> {
-    parse_query(text, &tokenize(text)?)
-}
-
 impl Query {
     /// The query's syntax tree, parsed when it is first needed.
     pub(crate) fn tree(&self) -> Result<Arc<ast::Query>, SqlError> {
@@ -59,15 +47,6 @@ impl Query {
         let tree = parse_query_text(self.cut().map_or("", |cut| cut.text()))?;
         Ok(Arc::clone(self.tree.get_or_init(|| tree)))
     }
-}
-
-/// Parses one expression, such as a column's DEFAULT.
-pub(crate) fn parse_expression(text: &str) -> Result<ast::Expr, SqlError> {
-    let tokens = tokenize(text)?;
-    let dialect = Postgres::for_tokens(tokens.len());
-    let mut parser = Parser::new(&dialect).with_tokens_with_locations(tokens.clone());
-    let expr = parser.parse_expr().map_err(|error| parser_error(text, &tokens, &error))?;
-    Ok(expr)
 }
 
 /// Turns an error into a statement that fails when it is executed. Only syntax errors fail the whole text before
@@ -169,70 +148,6 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
         "cluster" | "reindex" | "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
         _ => cursor.error(),
     }
-}
-
-pub(super) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Statement, SqlError> {
-    let dialect = Postgres::for_tokens(tokens.len());
-    let mut parser =
-        Parser::new(&dialect).with_recursion_limit(RECURSION_MAX).with_tokens_with_locations(with_selects(tokens));
-    let statement = parser.parse_statement().map_err(|error| parser_error(text, tokens, &error))?;
-    let next = parser.peek_token();
-    if next.token != Token::EOF {
-        let token = tokens.iter().find(|token| token.span == next.span);
-        return Err(syntax_error(text, token.or(Some(&next))));
-    }
-    Ok(statement)
-}
-
-/// Spells out `TABLE t` as `SELECT * FROM t` at the start of a query or subquery.
-fn with_selects(tokens: &[TokenWithSpan]) -> Vec<TokenWithSpan> {
-    let mut spelt: Vec<TokenWithSpan> = Vec::with_capacity(tokens.len());
-    for token in tokens {
-        let is_table = matches!(&token.token, Token::Word(word) if word.keyword == Keyword::TABLE);
-        if is_table && spelt.last().is_none_or(|before| before.token == Token::LParen) {
-            let words = [Token::make_keyword("SELECT"), Token::Mul, Token::make_keyword("FROM")];
-            spelt.extend(words.map(|word| TokenWithSpan::new(word, token.span)));
-        } else {
-            spelt.push(token.clone());
-        }
-    }
-    spelt
-}
-
-/// Maximum depth of nested parentheses, subqueries and the like. sqlparser recurses on the stack.
-const RECURSION_MAX: usize = 100;
-
-/// Translates sqlparser's errors, such as `Expected: x, found: y at Line: 1, Column: 7`. PostgreSQL's message names the
-/// token at that place.
-fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserError) -> SqlError {
-    let message = match error {
-        ParserError::RecursionLimitExceeded => {
-            return SqlError::new("54001", "stack depth limit exceeded")
-                .with_hint(format!("Statements may nest at most {RECURSION_MAX} levels deep, and some forms fewer."));
-        }
-        ParserError::TokenizerError(message) | ParserError::ParserError(message) => message,
-    };
-    let Some(location) = location_in(message) else {
-        return if message.contains("found: EOF") {
-            syntax_error(text, None)
-        } else {
-            SqlError::new("42601", message.trim_start_matches("sql parser error: ").to_owned())
-        };
-    };
-    match tokens.iter().find(|token| token.span.start == location) {
-        Some(token) if message.starts_with("Expected: )") && token.to_string().eq_ignore_ascii_case("exclude") => {
-            SqlError::unsupported("EXCLUDE in a window frame is not supported")
-                .with_hint("Combine a frame before the current row with one after it.")
-        }
-        Some(token) => syntax_error(text, Some(token)),
-        None => SqlError::new("42601", message.clone()).with_position(position_of(text, location)),
-    }
-}
-
-fn location_in(message: &str) -> Option<Location> {
-    let (_, place) = message.rsplit_once(" at Line: ")?;
-    let (line, column) = place.split_once(", Column: ")?;
-    Some(Location { line: line.parse().ok()?, column: column.trim().parse().ok()? })
 }
 
 fn query_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {

@@ -36,7 +36,6 @@ use meridian_proto::types::SQL_TYPE_KEY;
 
 use super::aliases::set_apart;
 use super::awaited_sorts::project_awaited_keys;
-use super::catalog_types::CatalogType;
 use super::comparisons::Comparisons;
 use super::decorrelate::Decorrelate;
 use super::dependencies::IndependentRelations;
@@ -66,15 +65,16 @@ use super::numeric_plans::Numerics;
 use super::numerics::narrow_value;
 use super::operators::{Operators, Types};
 use super::optimizer::optimizer_rules;
-use super::parse::parse_query_text;
 use super::recursion::RecursiveTerms;
 use super::rewrite::{rewrite_expression, rewrite_query};
 use super::semantics::Semantics;
 use super::set_function::{SetCall, SetFunction};
 use super::statement::Name;
 use super::subqueries::SingleRows;
+use super::syntax::parse_query_text;
 use super::untyped::Untyped;
 use super::values::unify_values;
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::outcome::OutputColumn;
 

@@ -30,8 +30,8 @@ use meridian_proto::types::NUMERIC_DIGITS_MAX;
 use super::calls::{Callable, Shape, function_name};
 use super::functions::like_escape::LIKE_ESCAPE;
 use super::names::{HIDDEN, name_columns, name_select};
-use super::parse::{parse_expression, parse_query_text};
 use super::similar::similar_to_regex;
+use super::syntax::{parse_expression, parse_query_text};
 use super::types::modifier;
 use crate::error::SqlError;
 
@@ -808,7 +808,7 @@ pub(super) fn call(name: &str, arguments: Vec<Expr>) -> Expr {
 
 #[cfg(test)]
 mod tests {
-    use super::super::parse::{parse_expression, parse_query_text};
+    use super::super::syntax::{parse_expression, parse_query_text};
     use super::*;
 
     fn check(sql: &str, expected: &str) {

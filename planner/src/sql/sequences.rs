@@ -5,8 +5,8 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::SqlType;
 use meridian_proto::object::Sequence;
 
-use super::parse::parse_expression;
 use super::statement::{CreateObject, Name, NewObject, Statement};
+use super::syntax::parse_expression;
 use super::tokens::Cursor;
 use crate::error::SqlError;
 

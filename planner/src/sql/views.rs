@@ -8,8 +8,8 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 
 use super::ddl::{identifier, object_name};
-use super::parse::parse_query_text;
 use super::statement::Name;
+use super::syntax::parse_query_text;
 use super::tokens::tokenize;
 use crate::error::SqlError;
 

@@ -11,9 +11,9 @@ use super::change::{self, Change, Target, all_of, has_query, is_default, numbere
 use super::ddl::{identifier, object_name};
 use super::insert_values::Values;
 use super::locking::locking_query;
-use super::parse::parse_sql;
 use super::returning::Returning;
 use super::statement::{Insert, InsertSource, Name, Query, Statement};
+use super::syntax::parse_sql;
 use super::tokens::{Cursor, tokenize};
 use crate::error::SqlError;
 

@@ -13,7 +13,7 @@ use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
 use super::policies::{Policy, Task, check_interval, create, full_config};
 use super::{Answer, Call, nothing};
 use crate::error::SqlError;
-use crate::exec::access::role_name;
+use crate::exec::actor::role_name;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::virtual_table::{Row, text};
 use crate::outcome::record_field;

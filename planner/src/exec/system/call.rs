@@ -15,9 +15,9 @@ use meridian_proto::SqlType;
 use super::objects::StatementObjects;
 use super::types::ColumnType;
 use super::values::Value;
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::sql::calls::no_such_function;
-use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
 

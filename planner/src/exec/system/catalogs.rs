@@ -9,7 +9,7 @@ use super::relations::{ColumnRow, RelationKind, RelationRow, SCHEMAS, built_in, 
 use super::types::type_row;
 use super::values::Named;
 use super::{comments, constraints, enums, roles, sequences};
-use crate::exec::access::access_list;
+use crate::exec::actor::access_list;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::exec::information::TIMESCALEDB_INFORMATION;
 

@@ -11,10 +11,10 @@ use super::catalogs::{PG_CLASS, default_oid};
 use super::objects::StatementObjects;
 use super::relations::of_statement;
 use super::values::Named;
+use crate::catalog_types::CatalogType;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
-use crate::sql::catalog_types::CatalogType;
 use crate::sql::identifiers::Objects;
-use crate::sql::parse::parse_query_text;
+use crate::sql::syntax::parse_query_text;
 
 const PG_ATTRDEF: u32 = 2604;
 const PG_REWRITE: u32 = 2618;

@@ -9,11 +9,11 @@ use super::enums;
 use super::fixed::{FunctionRow, functions};
 use super::relations::{RelationRow, SCHEMAS, built_in, of_statement, schemas};
 use super::types::{type_by_name, type_name};
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
-use crate::exec::access::{role_id, role_name};
+use crate::exec::actor::{role_id, role_name};
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::relation::{Relation, qualified_chunk_name};
-use crate::sql::catalog_types::CatalogType;
 use crate::sql::identifiers::Objects;
 use crate::sql::statement::Name;
 

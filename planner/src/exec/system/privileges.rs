@@ -9,9 +9,9 @@ use super::call::Parameter::{Object, Text};
 use super::call::{Arguments, Context, Function, Parameter};
 use super::functions::{object, strict};
 use super::values::Value;
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
-use crate::exec::access::Actor;
-use crate::sql::catalog_types::CatalogType;
+use crate::exec::actor::Actor;
 use crate::sql::identifiers::Objects;
 
 /// Parameters of functions about one object. The role may be omitted.

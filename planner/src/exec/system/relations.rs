@@ -16,7 +16,7 @@ use meridian_proto::workspace::workspace_of;
 use meridian_proto::{RoleId, SqlType, TableId};
 
 use super::definitions::{Definition, INFORMATION_SCHEMA, PG_CATALOG, definitions};
-use crate::exec::access::{access_list, role_name};
+use crate::exec::actor::{access_list, role_name};
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::exec::information::{INFORMATION_VIEWS, TIMESCALEDB_INFORMATION};
 use crate::exec::relation::INTERNAL;

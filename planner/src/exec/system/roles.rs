@@ -9,7 +9,7 @@ use meridian_proto::{RoleId, TimeUs};
 use super::information_schema::yes_or_no;
 use super::relations::{RelationRow, schemas};
 use super::values::{Named, Value};
-use crate::exec::access::{role_id, role_name};
+use crate::exec::actor::{role_id, role_name};
 use crate::exec::catalog::StatementCatalog;
 
 /// What PostgreSQL shows in place of a password.

@@ -6,9 +6,9 @@ use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
 
 use super::fixed::{TypeRow, types};
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
-use crate::sql::catalog_types::CatalogType;
-use crate::sql::parse::parse_expression;
+use crate::sql::syntax::parse_expression;
 use crate::sql::types::{sql_type, unknown};
 
 /// The type of a column in a catalog.

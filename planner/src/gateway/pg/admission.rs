@@ -18,7 +18,7 @@ use super::wire::Wire;
 use super::{Door, sasl};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
-use crate::exec::access::{Actor, role_id};
+use crate::exec::actor::{Actor, role_id};
 use crate::password::Verifier;
 use crate::sql::functions::session::clock_us;
 

@@ -10,11 +10,11 @@ use tracing::debug;
 
 use super::budget::Held;
 use super::cancel::{Registered, Running};
-use super::extended::{Portal, Saved};
 use super::failure::{Ended, Failure, shutting_down};
 use super::frontend::{Frame, Request};
 use super::idle::{self, IdleLimit};
 use super::keepalive::Keepalive;
+use super::portal::{Portal, Saved};
 use super::startup::{Admitted, admit};
 use super::wire::Wire;
 use super::{Door, backend};

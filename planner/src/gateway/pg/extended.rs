@@ -19,6 +19,7 @@ use super::connection::Connection;
 use super::failure::{Failure, violation};
 use super::frontend::{Bind, Target};
 use super::parameters::{declared_type, read_parameter};
+use super::portal::{Portal, PortalState, Saved};
 use super::recode::is_text;
 use super::rows::{RowSource, resolve_formats};
 use super::{copy_in, copy_out};
@@ -27,38 +28,6 @@ use crate::error::SqlError;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::session::{Prepared, TransactionStatus};
 use crate::sql::Statement;
-
-/// A prepared statement.
-#[derive(Clone)]
-pub struct Saved {
-    /// The analysed statement; `None` if its text is empty.
-    prepared: Option<Prepared>,
-    /// Parameter types that the client declared; 0 for undeclared ones.
-    oids: Vec<u32>,
-    /// Text for `pg_stat_activity`.
-    shown: Arc<str>,
-}
-
-/// A statement with its parameters, and the state of its execution.
-pub struct Portal {
-    shown: Arc<str>,
-    prepared: Option<Prepared>,
-    /// Format codes of the result's columns.
-    formats: Vec<i16>,
-    token: CancellationToken,
-    state: PortalState,
-    /// Memory that the parameters have taken from the budget.
-    _held: Held,
-}
-
-enum PortalState {
-    Bound(Vec<ScalarValue>),
-    Streaming(RowSource),
-    /// All rows were sent. As in PostgreSQL, a further Execute returns none.
-    Exhausted(RowSource),
-    /// A statement without rows was executed. It cannot be executed again.
-    Done,
-}
 
 impl Connection<'_> {
     pub(super) async fn parse(&mut self, name: String, sql: &str, oids: Vec<u32>, held: Held) -> Result<(), Failure> {

@@ -4,7 +4,7 @@
 //! and the recovery after errors all need both the socket and the session. Each connection has its own task, so a
 //! client that violates the protocol ends only its own connection.
 //!
-//! Modules in order: memory for messages ([`budget`]), incoming messages ([`frontend`]), outgoing messages
+//! Its parts: memory for messages ([`budget`]), incoming messages ([`frontend`]), outgoing messages
 //! ([`backend`]), the buffered socket ([`wire`]), cancellation of statements ([`cancel`]), start-up, values and rows,
 //! COPY, and the connection loop ([`connection`]) with simple and extended queries. Until the gateway has started, the
 //! [`waiting_room`] answers clients.
@@ -17,6 +17,7 @@ mod cancel;
 mod connection;
 mod copy_in;
 mod copy_out;
+mod portal;
 mod extended;
 mod failure;
 mod frontend;

@@ -8,8 +8,8 @@ use datafusion::common::ScalarValue;
 use meridian_pgtypes::{Format, ValueError, from_binary, from_text};
 use meridian_proto::SqlType;
 
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
-use crate::sql::catalog_types::CatalogType;
 use crate::sql::functions::convert::cast_value;
 
 const OID_JSON: u32 = 114;

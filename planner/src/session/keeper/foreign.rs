@@ -18,11 +18,11 @@ use super::keys::key_text;
 use super::{Hashes, Keeper, Watch};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::exec::stream::cancellable;
 use crate::session::constraints::referring;
 use crate::session::rows::RowMaker;
 use crate::session::transaction::Moment;
 use crate::sql::plan::Planning;
+use crate::stream::cancellable;
 
 /// A foreign key, with its columns in the order of the key that it refers to.
 struct Reference {

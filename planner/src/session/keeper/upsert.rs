@@ -20,9 +20,9 @@ use crate::session::query::types_of;
 use crate::session::rows::{RowMaker, assign, check_updatable, positions, read_by};
 use crate::session::write::learn;
 use crate::sql::change::is_default;
-use crate::sql::parse::parse_expression;
 use crate::sql::plan::{Planning, bind, check_row_condition};
 use crate::sql::statement::{ConflictTarget, ConflictUpdate, OnConflict};
+use crate::sql::syntax::parse_expression;
 
 /// A compiled ON CONFLICT clause.
 pub(in crate::session) struct Upsert {

@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::super::ddl::identifier;
-use super::super::parse::parse_expression;
+use super::super::syntax::parse_expression;
 use super::{Settler, argument, change_own, column, name_of};
 
 /// The relation whose rows an expression counts; `None` if it does not count rows.

@@ -17,9 +17,9 @@ use meridian_proto::SqlType;
 
 use super::session::clock_us;
 use crate::advisory::{Key, Mode, Request};
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::outcome::Notice;
-use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
 

@@ -17,9 +17,9 @@ use datafusion::logical_expr::{
 use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
 
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::settings::SERVER_VERSION;
-use crate::sql::catalog_types::CatalogType;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
 

@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::super::functions::expand_array::EXPAND_ARRAY;
 use super::super::functions::or_empty::OR_EMPTY;
 use super::super::names::HIDDEN;
-use super::super::parse::parse_query_text;
+use super::super::syntax::parse_query_text;
 use super::{call, unwrap_number};
 use crate::error::SqlError;
 

@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use crate::error::SqlError;
 use crate::sql::calls::function_name;
-use crate::sql::parse::{parse_expression, parse_query_text};
+use crate::sql::syntax::{parse_expression, parse_query_text};
 
 /// A name and its SQL. Names in the SQL begin with an underscore, so that they hide none of the argument's.
 type Definition = (&'static str, &'static str);

@@ -136,7 +136,7 @@ fn name_record(expr: &mut Expr) -> Result<(), SqlError> {
 #[cfg(test)]
 mod tests {
     use super::super::super::names::HIDDEN;
-    use super::super::super::parse::parse_expression;
+    use super::super::super::syntax::parse_expression;
     use super::super::rewrite_expression;
 
     fn rewritten(sql: &str) -> Result<String, crate::error::SqlError> {

@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::super::calls::function_name;
 use super::super::names::HIDDEN;
-use super::super::parse::parse_query_text;
+use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
 
 /// Rewrites an expression with rows as operands, such as `(a, b) op (c, d)` and `(a, b) IN ((c, d), ...)`. `None` if it

@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::{call, hidden};
 use crate::error::SqlError;
 use crate::sql::calls::function_name;
-use crate::sql::parse::parse_query_text;
+use crate::sql::syntax::parse_query_text;
 
 /// A column of a set-returning function.
 struct Column {

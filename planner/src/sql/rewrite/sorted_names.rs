@@ -11,7 +11,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::super::ddl::identifier;
 use super::super::names::{HIDDEN, column_name};
-use super::super::parse::parse_query_text;
+use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
 
 /// Renames output columns of a statement's outermost query. Clients see the original names, since hidden suffixes are

@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{
     Expr, Ident, Select, SelectItem, SetExpr, TableAlias, TableFactor, Visit, Visitor,
 };
 
-use super::super::parse::parse_query_text;
+use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
 
 const TABLE_OID: &str = "tableoid";

@@ -5,7 +5,7 @@
 use datafusion::sql::sqlparser::ast::{Expr, Query, SetExpr, visit_expressions};
 use std::ops::ControlFlow;
 
-use super::super::parse::parse_query_text;
+use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
 
 /// Rewrites VALUES that name columns as one SELECT for each row.

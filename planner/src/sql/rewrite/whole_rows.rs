@@ -63,7 +63,7 @@ impl VisitorMut for Rows {
 #[cfg(test)]
 mod tests {
     use super::super::rewrite_query;
-    use crate::sql::parse::parse_query_text;
+    use crate::sql::syntax::parse_query_text;
 
     #[test]
     fn a_table_as_an_argument_is_its_columns() {

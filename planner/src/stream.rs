@@ -11,10 +11,10 @@ use futures::{StreamExt, TryStreamExt, stream};
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
-use super::heavy;
-use super::texts::{Texts, texts_of};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
+use crate::exec::heavy;
+use crate::exec::texts::{Texts, texts_of};
 use crate::outcome::RowStream;
 use crate::panics::caught;
 use crate::sql::errors::canceled;

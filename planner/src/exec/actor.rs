@@ -1,0 +1,144 @@
+//! The role that a statement runs as, and the privileges that it holds.
+
+use std::collections::BTreeSet;
+
+use meridian_client::cluster::CatalogView;
+use meridian_proto::RoleId;
+use meridian_proto::role::{
+    Access, EVERYBODY, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role, WRITE_ALL_DATA,
+};
+
+use crate::error::SqlError;
+
+/// The role that a statement runs as.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Actor {
+    pub role: RoleId,
+    pub name: String,
+    pub is_superuser: bool,
+    pub creates_roles: bool,
+    pub creates_databases: bool,
+    /// The role itself and all groups whose privileges it has.
+    groups: BTreeSet<RoleId>,
+    /// The same with groups whose privileges it only has after SET ROLE.
+    memberships: BTreeSet<RoleId>,
+}
+
+impl Actor {
+    /// For the statements that the server runs by itself, and for those of superusers.
+    pub(crate) fn superuser() -> Self {
+        Self::of_role(&CatalogView::default(), &Role::bootstrap())
+    }
+
+    /// `None`: the role was dropped.
+    pub(crate) fn find(view: &CatalogView, name: &str) -> Option<Self> {
+        view.role_by_name(name).map(|role| Self::of_role(view, &role))
+    }
+
+    pub(crate) fn of_role(view: &CatalogView, role: &Role) -> Self {
+        Self {
+            role: role.id,
+            name: role.name.clone(),
+            is_superuser: role.is_superuser,
+            creates_roles: role.creates_roles,
+            creates_databases: role.creates_databases,
+            groups: groups(view, role.id, true),
+            memberships: groups(view, role.id, false),
+        }
+    }
+
+    /// A role without any privilege, for a session whose role was dropped.
+    pub(crate) fn nobody(name: &str) -> Self {
+        let role = Role { name: name.to_owned(), ..Role::default() };
+        Self { groups: BTreeSet::new(), memberships: BTreeSet::new(), ..Self::of_role(&CatalogView::default(), &role) }
+    }
+
+    pub(crate) fn is_member(&self, role: RoleId) -> bool {
+        self.is_superuser || self.was_granted(role)
+    }
+
+    /// Whether the role is `role` or in it by grants. Unlike in [`Self::is_member`], being a superuser does not count.
+    pub(crate) fn was_granted(&self, role: RoleId) -> bool {
+        self.memberships.contains(&role)
+    }
+
+    /// Whether the role has the privileges of `role` without SET ROLE.
+    pub(crate) fn acts_as(&self, role: RoleId) -> bool {
+        self.is_superuser || self.groups.contains(&role)
+    }
+
+    pub(crate) fn owns(&self, access: &Access) -> bool {
+        self.acts_as(access.owner)
+    }
+
+    /// Privileges on an object, with those that the role may grant.
+    pub(crate) fn privileges(&self, access: &Access, class: ObjectClass) -> (Privileges, Privileges) {
+        if self.owns(access) {
+            return (class.all(), class.all());
+        }
+        let own =
+            access.grants.iter().filter(|grant| grant.grantee == EVERYBODY || self.groups.contains(&grant.grantee));
+        let (mut held, grantable) = own.fold((Privileges::NONE, Privileges::NONE), |(held, grantable), grant| {
+            (held.with(grant.privileges), grantable.with(grant.grantable))
+        });
+        let writes = Privileges::INSERT.with(Privileges::UPDATE).with(Privileges::DELETE);
+        for (group, privileges) in [(READ_ALL_DATA, Privileges::SELECT), (WRITE_ALL_DATA, writes)] {
+            if self.groups.contains(&group) {
+                held = held.with(match class {
+                    ObjectClass::Schema => Privileges::USAGE,
+                    ObjectClass::Relation | ObjectClass::Sequence => privileges,
+                    ObjectClass::Database => Privileges::NONE,
+                });
+            }
+        }
+        (held, grantable)
+    }
+}
+
+/// The role and its groups. Roles have no circles; the set ends the walk where two ways meet.
+fn groups(view: &CatalogView, role: RoleId, inherited_only: bool) -> BTreeSet<RoleId> {
+    let (mut found, mut open) = (BTreeSet::new(), vec![role]);
+    while let Some(next) = open.pop() {
+        if !found.insert(next) {
+            continue;
+        }
+        let known = view.roles().find(|role| role.id == next);
+        let followed = known.filter(|role| role.inherits || !inherited_only);
+        open.extend(followed.iter().flat_map(|role| &role.member_of).map(|group| group.role));
+    }
+    found
+}
+
+/// The name of a role, as `pg_get_userbyid` tells it.
+pub(crate) fn role_name(view: &CatalogView, role: RoleId) -> Option<String> {
+    let predefined = || PREDEFINED.iter().find(|(known, _)| *known == role).map(|(_, name)| (*name).to_owned());
+    view.roles().find(|known| known.id == role).map(|role| role.name.clone()).or_else(predefined)
+}
+
+/// The role of that name, predefined ones included.
+pub(crate) fn role_id(view: &CatalogView, name: &str) -> Result<RoleId, SqlError> {
+    let predefined = || PREDEFINED.iter().find(|(_, known)| *known == name).map(|(id, _)| *id);
+    let missing = || SqlError::new("42704", format!("role \"{name}\" does not exist"));
+    view.role_by_name(name).map(|role| role.id).or_else(predefined).ok_or_else(missing)
+}
+
+/// The owner and all grants as texts, in PostgreSQL's form of `aclitem`. `None` if nobody has changed them.
+pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -> Option<Vec<String>> {
+    let access = view.access(object);
+    // Without a list, pg_dump would take USAGE on `public` for revoked.
+    if *access == Access::initial(object) && object != PUBLIC_SCHEMA_OID {
+        return None;
+    }
+    let name = |role| role_name(view, role).unwrap_or_default();
+    let owner = name(access.owner);
+    let own = format!("{owner}={}/{owner}", class.all().letters(Privileges::NONE));
+    let grants = access
+        .grants
+        .iter()
+        .map(|grant| format!("{}={}/{owner}", name(grant.grantee), grant.privileges.letters(grant.grantable)));
+    Some(std::iter::once(own).chain(grants).collect())
+}
+
+pub(super) fn denied(what: &str, name: &str) -> SqlError {
+    SqlError::new("42501", format!("permission denied for {what} {name}"))
+}
