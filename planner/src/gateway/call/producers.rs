@@ -1,6 +1,9 @@
-//! Applies a batch once, at whichever access nodes it arrives. The table `_meridian.producers` holds each producer's
-//! latest sequence and response. A batch raises the sequence in the transaction of its rows, so both commit or neither.
-//! The lock on the producer's key makes a retry wait for the outcome of an attempt that is still running.
+//! Applies a batch once, at whichever access nodes it arrives. A batch inserts its sequence and response into the table
+//! `_meridian.producers` in the transaction of its rows, so both commit or neither. The lock on that key makes a retry
+//! wait for the outcome of an attempt that is still running.
+//!
+//! Records are never updated, since each replaced version would slow all later look-ups. Superseded records are deleted
+//! in bulk. A late copy of such a batch is refused, because it finds the higher sequence.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -23,19 +26,20 @@ const SCHEMA: &str = "_meridian";
 const TABLE: &str = "producers";
 const CREATE: [&str; 2] = [
     "CREATE SCHEMA IF NOT EXISTS _meridian",
-    "CREATE TABLE IF NOT EXISTS _meridian.producers (role_oid bigint, producer text, sequence bigint NOT NULL, \
-     response bytea NOT NULL, written_at timestamptz NOT NULL DEFAULT now(), PRIMARY KEY (role_oid, producer))",
+    "CREATE TABLE IF NOT EXISTS _meridian.producers (role_oid bigint, producer text, sequence bigint, rejected bigint, \
+     response bytea NOT NULL, written_at timestamptz NOT NULL DEFAULT now(), \
+     PRIMARY KEY (role_oid, producer, sequence, rejected))",
 ];
-const CLAIM: &str = "INSERT INTO _meridian.producers AS p (role_oid, producer, sequence, response) \
-    VALUES ($1, $2, $3, $4) ON CONFLICT (role_oid, producer) DO UPDATE \
-    SET sequence = excluded.sequence, response = excluded.response, written_at = excluded.written_at \
-    WHERE p.sequence < excluded.sequence RETURNING sequence";
-const AMEND: &str = "UPDATE _meridian.producers SET response = $4 \
-    WHERE role_oid = $1 AND producer = $2 AND sequence = $3 RETURNING sequence";
-const LATEST: &str = "SELECT sequence, response FROM _meridian.producers WHERE role_oid = $1 AND producer = $2";
+const RECORD: &str = "INSERT INTO _meridian.producers (role_oid, producer, sequence, rejected, response) \
+    VALUES ($1, $2, $3, $4, $5) ON CONFLICT DO NOTHING RETURNING sequence";
+const LATEST: &str = "SELECT sequence, response FROM _meridian.producers \
+    WHERE role_oid = $1 AND producer = $2 AND sequence >= $3 ORDER BY sequence DESC, rejected DESC LIMIT 1";
 /// Clients retry for a day at most, so a week leaves room for clocks that differ.
-const EXPIRE: &str = "DELETE FROM _meridian.producers WHERE written_at < now() - INTERVAL '7 days'";
-const EXPIRE_EVERY: Duration = Duration::from_secs(3600);
+const EXPIRE: &str = "DELETE FROM _meridian.producers p \
+    USING (SELECT role_oid, producer, max(sequence) AS latest FROM _meridian.producers GROUP BY 1, 2) l \
+    WHERE p.role_oid = l.role_oid AND p.producer = l.producer \
+    AND (p.sequence < l.latest OR p.written_at < now() - INTERVAL '7 days')";
+const EXPIRE_EVERY: Duration = Duration::from_secs(300);
 const PRODUCER_BYTES_MAX: usize = 128;
 
 impl Call {
@@ -44,10 +48,10 @@ impl Call {
     pub async fn claim(&mut self, id: &BatchId, expected: &IngestResponse) -> Result<Option<IngestResponse>, SqlError> {
         let record = self.record(id, expected)?;
         self.create_producers().await?;
-        if self.fetch_as_owner(CLAIM, record.clone()).await?.num_rows() == 1 {
-            return Ok(None);
-        }
-        let latest = self.fetch_as_owner(LATEST, record[..2].to_vec()).await?;
+        // The look-up must see what committed while the insert waited, whatever the role's default is.
+        self.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", Vec::new()).await?;
+        let is_new = self.fetch_as_owner(RECORD, record.clone()).await?.num_rows() == 1;
+        let latest = self.fetch_as_owner(LATEST, record[..3].to_vec()).await?;
         let unreadable = || SqlError::new("40001", "the record of the producer was changed meanwhile");
         let (sequence, response) = read_latest(&latest).ok_or_else(unreadable)?;
         let rows = response.rows_written + response.rejected.len() as u64;
@@ -56,12 +60,12 @@ impl Call {
                 format!("producer \"{}\" has already written sequence {sequence} with {rows} rows", id.producer);
             return Err(SqlError::new("55000", message).with_hint("Only the latest batch can be repeated."));
         }
-        Ok(Some(IngestResponse { is_duplicate: true, ..response }))
+        Ok((!is_new).then_some(IngestResponse { is_duplicate: true, ..response }))
     }
 
-    /// Replaces the response of a batch that this transaction has claimed.
+    /// Adds the response of a claimed batch that had rejected rows. It outranks the expected one.
     pub async fn amend(&mut self, id: &BatchId, response: &IngestResponse) -> Result<(), SqlError> {
-        self.fetch_as_owner(AMEND, self.record(id, response)?).await.map(drop)
+        self.fetch_as_owner(RECORD, self.record(id, response)?).await.map(drop)
     }
 
     fn record(&self, id: &BatchId, response: &IngestResponse) -> Result<Vec<ScalarValue>, SqlError> {
@@ -71,8 +75,9 @@ impl Call {
                 format!("a producer has 1 to {PRODUCER_BYTES_MAX} bytes of text, and a sequence is below 2^63");
             return Err(SqlError::new("22023", message));
         };
+        let rejected = ScalarValue::from(response.rejected.len() as i64);
         let response = ScalarValue::Binary(Some(response.encode_to_vec()));
-        Ok(vec![i64::from(self.role.id.0).into(), id.producer.as_str().into(), sequence.into(), response])
+        Ok(vec![i64::from(self.role.id.0).into(), id.producer.as_str().into(), sequence.into(), rejected, response])
     }
 
     /// Callers have no privileges on the table, so that none can read or reset the producers of another role.
@@ -95,14 +100,14 @@ impl Call {
     }
 }
 
-/// Deletes the records of idle producers, until the gateway closes.
+/// Deletes superseded records and those of idle producers, until the gateway closes.
 pub async fn expire(door: Arc<Door>) {
     let mut ticks = tokio::time::interval(EXPIRE_EVERY);
     while door.closing.run_until_cancelled(ticks.tick()).await.is_some() {
         if door.newest_catalog().await.and_then(|view| has_producers(&view)) == Ok(true)
             && let Err(error) = maintain(&door, EXPIRE, &door.closing).await
         {
-            warn!(%error, "idle producers are not deleted yet");
+            warn!(%error, "old records of producers are not deleted yet");
         }
     }
 }

@@ -76,13 +76,15 @@ async fn a_sequence_counts_once_at_all_nodes_and_after_a_crash_of_all() {
 }
 
 #[tokio::test]
-async fn producers_are_forgotten_after_an_idle_week() {
+async fn only_the_latest_batch_of_a_producer_is_kept_and_only_for_a_week() {
     let (mut node, sql, client) = start().await;
     sql.run("CREATE TABLE t (n bigint)").await;
-    for producer in ["6 days", "8 days"] {
-        client.write_once("t", &numbers([1]), producer, 1).await.unwrap();
+    for (producer, sequence) in [("6 days", 1), ("6 days", 2), ("8 days", 1)] {
+        client.write_once("t", &numbers([1]), producer, sequence).await.unwrap();
     }
     sql.run("UPDATE _meridian.producers SET written_at = now() - producer::interval").await;
     node.restart();
-    wait_for(&node.connect().await, "SELECT producer FROM _meridian.producers", "6 days").await;
+    wait_for(&node.connect().await, "SELECT producer, sequence FROM _meridian.producers", "6 days|2").await;
+    let client = Client::connect(url(&node)).await.unwrap();
+    assert_eq!(client.write_once("t", &numbers([1]), "6 days", 1).await.unwrap_err().sqlstate, "55000");
 }
