@@ -165,7 +165,11 @@ pub async fn fill_zero(file: &impl DiskFile, start: u64, end: u64) -> Result<(),
 pub async fn replace<D: Disk>(disk: &D, directory: &Path, name: &str, bytes: &[u8]) -> Result<(), DiskError> {
     let temporary = directory.join(format!("{name}.tmp"));
     let file = disk.create(&temporary).await?;
-    file.write_at(0, AlignedBuffer::of(bytes)).await?;
+    if let Err(error) = file.write_at(0, AlignedBuffer::of(bytes)).await {
+        // If the removal fails too, the next start deletes the file.
+        let _ = disk.remove(&temporary).await;
+        return Err(error);
+    }
     // Sync before the rename: a name may never show contents that a power cut can take away.
     file.sync().await?;
     disk.rename(&temporary, &directory.join(name)).await?;

@@ -195,7 +195,8 @@ fn many_segments_are_put_together_in_rounds_when_memory_is_small() {
 #[test]
 fn a_failed_rewrite_changes_nothing_and_leaves_nothing() {
     run(async {
-        for nth in 1..5 {
+        // The first write is that of the log, whose failure ends the shard.
+        for nth in 2..7 {
             let disk = SimulatedDisk::new(8);
             let (shard, _) = open(&disk, by_hand(&simulated())).await.unwrap();
             let count = fill(&shard, 4).await;

@@ -12,8 +12,8 @@ use crate::testing::{run, tick};
 fn flushed_rows_are_seen_and_the_log_is_let_go() {
     run(async {
         let (disk, shard) = open_simulated(1).await;
-        for n in 0..60 {
-            shard.write(write(n + 1, n as i64 * 400..(n as i64 + 1) * 400)).await.unwrap();
+        for n in 0..150 {
+            shard.write(write(n + 1, n as i64 * 160..(n as i64 + 1) * 160)).await.unwrap();
         }
         let before = shard.status();
         assert!(before.wal_bytes > 2 * (256 << 10), "{before:?}");

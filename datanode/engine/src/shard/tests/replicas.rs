@@ -172,9 +172,10 @@ fn a_follower_joins_by_a_copy_and_the_log_after_it() {
 
 #[test]
 fn a_power_cut_during_an_arrival_leaves_the_old_replica_none_or_the_copy() {
-    let found = (1..60).map(|cut| {
-        simulate(cut, async {
-            let (a, b) = left_behind(cut).await;
+    // The first operation writes the removal, which a power cut may keep or lose.
+    let found = (0..).zip([1; 12].into_iter().chain(2..60)).map(|(seed, cut)| {
+        simulate(seed, async {
+            let (a, b) = left_behind(seed).await;
             let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
             b.disk.cut_power(cut);
             let received = b.shard.receive_chunk(led(3, &[A], &[B]), &copy.manifest, &copy).boxed_local();
