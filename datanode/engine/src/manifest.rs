@@ -30,7 +30,7 @@ pub struct ManifestV3 {
     pub sort: SortKeyV1,
     /// Greatest epoch that the replica has known.
     pub epoch: u64,
-    /// File and offset in the shard's WAL at which the chunk arrived as a copy. Earlier records are of a former replica.
+    /// File and offset in the WAL at which the chunk arrived as a copy. Earlier records are of a former replica.
     pub arrived_at: (u64, u64),
     /// Least segment number that was never used.
     pub segment_next: u64,

@@ -2,7 +2,7 @@
 //! tasks change its chunks; requests are its methods.
 //!
 //! A write becomes a record in `write`. `drive` hands the record to the group commit (`commit`) and to the other
-//! replicas (`outbox`). Once it is acknowledged, `apply` puts its rows into the memtable and the caller gets its answer.
+//! replicas (`outbox`). Once it is acknowledged, `apply` puts its rows into the memtable and answers the caller.
 
 mod budget;
 mod due;

@@ -298,7 +298,7 @@ impl<D: Disk> Inner<D> {
         Ok(())
     }
 
-    /// The manifest on disk, which lacks the records since the last flush. The caller has locked the chunk's `flushing`.
+    /// The manifest on disk, without the records since the last flush. The caller has locked the chunk's `flushing`.
     pub async fn load_manifest(&self, chunk: &Chunk<D>) -> Result<ManifestV3, EngineError> {
         let loaded = manifest::load(&self.disk, &chunk.directory, self.options.owner_of(chunk.id)).await?;
         loaded.ok_or_else(|| EngineError::corruption(&chunk.directory, 0, "the manifest is missing"))

@@ -49,7 +49,7 @@ impl Cluster {
     pub fn crash(&self, address: NodeId, crash: Crash) {
         self.network.trace(format_args!("{address} crashes: {crash:?}"));
         self.process(address).inspect(|process| process.kill());
-        self.gateways.borrow_mut().remove(&address).inspect(|_| self.count("lost gateways"));
+        self.gateways.borrow_mut().remove(&address);
         let Some(node) = self.nodes.borrow_mut().remove(&address) else { return };
         self.count("crashes");
         if crash == Crash::KeptTail {

@@ -40,12 +40,13 @@ enum Fault {
     LaggingViews,
     LeaderChange,
     Move,
+    MoveAndReturn,
     Drop,
     Purge,
     Constraint,
 }
 
-const KINDS: [Fault; 17] = [
+const KINDS: [Fault; 18] = [
     Fault::Crash,
     Fault::PowerCut,
     Fault::DiskLoss,
@@ -60,6 +61,7 @@ const KINDS: [Fault; 17] = [
     Fault::LaggingViews,
     Fault::LeaderChange,
     Fault::Move,
+    Fault::MoveAndReturn,
     Fault::Drop,
     Fault::Purge,
     Fault::Constraint,
@@ -96,6 +98,7 @@ impl Cluster {
             Fault::SlowDisk => during(ms, |is_on| self.slow_disk(node, if is_on { ms } else { 0 })).await,
             Fault::FullDisk => during(ms, |is_on| self.fill_disk(node, is_on)).await,
             Fault::LostGateway => {
+                self.count("lost gateways");
                 self.restart(gateway, 0).await;
                 self.start_clients(gateway);
             }
@@ -113,10 +116,11 @@ impl Cluster {
             }
             Fault::LaggingViews => {
                 let links = [(node, META), (META, node), (META, network.pick(&NODES))];
-                self.break_links(&links, Link::Slow(ms), ms).await;
+                self.break_links(&links, Link::Cut, 300 + ms).await;
             }
             Fault::LeaderChange => self.change_leader(),
             Fault::Move => self.move_chunk(chunk, &self.any_nodes()),
+            Fault::MoveAndReturn => self.move_and_return(chunk, node).await,
             Fault::Drop => {
                 self.drop_chunk(chunk);
                 self.create_any_chunk();
@@ -150,6 +154,14 @@ impl Cluster {
                 self.change_set(chunk, |set| failover::restart(set, node, LogEnd::Whole));
             }
         }
+    }
+
+    /// Takes a chunk from a node and gives it back, while the orders to delete the copy are delayed.
+    async fn move_and_return(&self, chunk: ChunkId, node: NodeId) {
+        let wanted = self.set_of(chunk).wanted;
+        self.move_chunk(chunk, &wanted.iter().copied().filter(|other| *other != node).collect::<Vec<_>>());
+        self.break_links(&[(META, node)], Link::Slow(400), 300).await;
+        self.move_chunk(chunk, &wanted);
     }
 
     async fn break_links(&self, links: &[(NodeId, NodeId)], link: Link, ms: u64) {
@@ -197,11 +209,19 @@ impl Cluster {
 impl Gateway {
     async fn act(self: &Rc<Self>) -> Result<(), Refusal> {
         let (network, chunk) = (&self.cluster().network, self.cluster().any_chunk());
-        match network.below(12) {
+        match network.below(13) {
             0..=2 => _ = self.execute(chunk, network.pick(&STATEMENTS)).await,
             3..=6 => self.transact().await,
-            7 => _ = self.read_at(&self.snapshot().await?, chunk, network.pick(&NODES)).await?,
-            8 if self.member.view().is_enforcing() => self.prove(chunk).await?,
+            7 => {
+                // Locks, schemas and primaries may change between a statement's read and its write.
+                let mut transaction = self.begin();
+                let planned = transaction.plan(chunk, network.pick(&[Insert, Update, Upsert(1), Upsert(3)])).await?;
+                self.member.process.sleep(network.below(200)).await;
+                let is_written = transaction.write(planned).await.is_ok();
+                transaction.end(is_written).await;
+            }
+            8 => _ = self.read_at(&self.snapshot().await?, chunk, network.pick(&NODES)).await?,
+            9 if self.member.view().is_enforcing() => self.prove(chunk).await?,
             _ => {
                 // The snapshot may be held over a failover.
                 let snapshot = self.snapshot().await?;
