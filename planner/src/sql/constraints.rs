@@ -8,7 +8,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::constraint::{Key, ReferenceAction};
 
-use super::ddl::{identifier, object_name};
+use super::ddl::{bare_text, identifier, object_name};
 use super::statement::Name;
 use super::syntax::parse_expression;
 use super::tokens::{offset_of, slice, tokenize};
@@ -137,7 +137,7 @@ pub(super) fn of_table(constraint: &TableConstraint) -> Result<ConstraintSpec, S
 }
 
 fn condition(check: &ast::CheckConstraint) -> SpecKind {
-    SpecKind::Check(check.expr.to_string())
+    SpecKind::Check(bare_text(&check.expr))
 }
 
 fn are_nulls_equal(unique: &ast::UniqueConstraint) -> bool {

@@ -146,7 +146,7 @@ fn generated_kind(
         if *mode != Some(ast::GeneratedExpressionMode::Stored) {
             return Err(SqlError::unsupported("virtual generated columns are not supported").with_hint("Add STORED."));
         }
-        return Ok(Some((GeneratedKind::Stored(expr.to_string()), None)));
+        return Ok(Some((GeneratedKind::Stored(bare_text(expr)), None)));
     }
     let sequence = with_options(of_type(&column.sql_type)?, options.as_deref().unwrap_or_default())?;
     let is_always = *generated_as == ast::GeneratedAs::Always;
@@ -179,6 +179,11 @@ pub(crate) fn object_name(name: &ast::ObjectName) -> Result<Name, SqlError> {
         Some([_, schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
         _ => Err(SqlError::new("42601", format!("improper qualified name (too many dotted names): {name}"))),
     }
+}
+
+/// An expression without its outer parentheses. Catalogs add a pair, so each dump and restore would add one more.
+pub(super) fn bare_text(expr: &ast::Expr) -> String {
+    if let ast::Expr::Nested(inner) = expr { bare_text(inner) } else { expr.to_string() }
 }
 
 /// The name of a type that is not built in. Only the catalog knows whether it exists.

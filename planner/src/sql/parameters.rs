@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use meridian_proto::SqlType;
 
+use super::calls::function_name;
 use super::statement::Query;
 use super::types::sql_type;
 use crate::catalog_types::CatalogType;
@@ -135,10 +136,29 @@ impl Visitor for Places {
                 None => sql_type(data_type).ok().map(unlimited),
             };
             self.tell(expr, told);
+        } else if let Expr::Function(function) = expr
+            && let ast::FunctionArguments::List(list) = &function.args
+            && let Some(told) = function_name(&function.name).and_then(|name| argument_type(&name, list.args.len()))
+        {
+            for argument in &list.args {
+                if let ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(argument)) = argument {
+                    self.tell(argument, Some(told.clone()));
+                }
+            }
         } else if let Some(uses) = self.uses_of(expr) {
             uses.all += 1;
         }
         ControlFlow::Continue(())
+    }
+}
+
+/// The type of all arguments of a function that is awaited. DataFusion infers no parameters for such functions.
+fn argument_type(function: &str, count: usize) -> Option<SqlType> {
+    let is_advisory = function.starts_with("pg_advisory_") || function.starts_with("pg_try_advisory_");
+    match function {
+        "pg_cancel_backend" | "pg_terminate_backend" => Some(SqlType::Int4),
+        "pg_sleep" => Some(SqlType::Float8),
+        _ => is_advisory.then_some(if count == 1 { SqlType::Int8 } else { SqlType::Int4 }),
     }
 }
 

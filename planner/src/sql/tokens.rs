@@ -298,13 +298,17 @@ impl<'a> Cursor<'a> {
         Some(text)
     }
 
-    /// Reads `name` or `schema.name`.
+    /// Reads `name`, `schema.name` or `database.schema.name`.
     pub(crate) fn qualified(&mut self) -> Result<(Option<String>, String), SqlError> {
         let first = self.identifier()?;
-        if self.eat(&Token::Period) {
-            return Ok((Some(first), self.identifier()?));
+        if !self.eat(&Token::Period) {
+            return Ok((None, first));
         }
-        Ok((None, first))
+        let second = self.identifier()?;
+        if first == "meridian" && self.eat(&Token::Period) {
+            return Ok((Some(second), self.identifier()?));
+        }
+        Ok((Some(first), second))
     }
 
     /// Returns the tokens up to the parenthesis that closes the last one read, and skips that parenthesis, too.

@@ -43,3 +43,8 @@ async fn no_known_difference_of_datafusion_shows() {
 async fn sessions_and_catalogs_answer_as_tools_expect() {
     compare(include_str!("dialect_table/tools.sql")).await;
 }
+
+#[tokio::test]
+async fn no_statement_gets_around_privileges() {
+    compare(include_str!("dialect_table/privileges.sql")).await;
+}

@@ -235,7 +235,8 @@ impl RelationRow {
 
 /// The DEFAULT of a serial column in PostgreSQL's form, by which clients know it.
 fn shown_default(text: &str) -> String {
-    match text.strip_prefix("nextval('").and_then(|rest| rest.strip_suffix("')")) {
+    match text.strip_prefix("nextval('").and_then(|rest| rest.strip_suffix("')").or(rest.strip_suffix("'::REGCLASS)")))
+    {
         Some(name) => format!("nextval('{name}'::regclass)"),
         None => text.to_owned(),
     }

@@ -40,7 +40,8 @@ async def write(connection, *fields):
         await connection.execute(
             'INSERT INTO "public"."cpu_tag" SELECT * FROM "cpu_tag_temp" ORDER BY tag_id ON CONFLICT (tag_id) DO NOTHING'
         )
-    await connection.copy_records_to_table("cpu", schema_name="public", records=[(datetime.datetime.now(), 7, *fields)])
+    row = (datetime.datetime.now(), 7, *fields)
+    await connection.copy_records_to_table("cpu", columns=["time", "tag_id", "idle", "n", "up"][: len(row)], records=[row])
 
 
 async def main():

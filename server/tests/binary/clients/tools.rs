@@ -119,7 +119,8 @@ async fn grafanas_builder_and_panels_are_answered() {
     let node = Node::start();
     let sql = node.connect().await;
     sql.run("CREATE EXTENSION IF NOT EXISTS timescaledb; CREATE TABLE cpu (time timestamptz, idle float8)").await;
-    sql.run("SELECT create_hypertable('cpu', 'time'); INSERT INTO cpu VALUES ('2024-01-01 00:07Z', 2)").await;
+    sql.run("SELECT create_hypertable('cpu', 'time')").await;
+    sql.run("INSERT INTO cpu VALUES ('2024-01-01 00:07Z', 2)").await;
     let path = "string_to_array(current_setting('search_path'), ',')";
     let on_path = format!(
         "quote_ident(table_schema) IN (SELECT CASE trim(p[n]) WHEN '\"$user\"' THEN user ELSE trim(p[n]) END \

@@ -56,6 +56,7 @@ SELECT state, usename FROM pg_stat_activity WHERE pid = pg_backend_pid()
 
 -- The views that depend on a table, as dbt asks
 SELECT DISTINCT r.ev_class::regclass::text FROM pg_rewrite r JOIN pg_depend d ON d.objid = r.oid WHERE d.refobjid = 'sites'::regclass
+DROP VIEW meridian.public.names CASCADE
 
 -- Types, as Npgsql and postgres.js load them
 SELECT t.typname, CASE WHEN p.proname = 'array_recv' THEN 'a' ELSE t.typtype::text END, CASE WHEN t.typtype = 'm' THEN (SELECT rngtypid FROM pg_range WHERE rngmultitypid = t.oid) ELSE t.typelem END::bigint AS element FROM pg_type t LEFT JOIN pg_proc p ON p.oid = t.typreceive LEFT JOIN pg_class c ON c.oid = t.typrelid WHERE t.typname IN ('int4', '_int4', 'jsonb') ORDER BY 1
