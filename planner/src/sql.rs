@@ -7,6 +7,7 @@ mod missing;
 
 pub(crate) mod errors;
 pub(crate) mod tokens;
+mod spellings;
 
 pub(crate) mod cut;
 pub(crate) mod statement;

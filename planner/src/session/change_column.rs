@@ -25,7 +25,6 @@ use crate::sql::sequences::SequenceChange;
 use crate::sql::statement::Statement;
 use crate::sql::syntax::parse_expression;
 use crate::sql::table_change::{NewColumn, NewType};
-use crate::sql::views::may_name;
 
 /// Name of the column that holds a column's values in the new type until it takes that column's place.
 const RETYPED: &str = "meridian.retyped";
@@ -119,22 +118,20 @@ impl Session {
 
     /// Lets views whose meaning would change read the table through a subquery with its former columns.
     fn shield_views(&mut self, before: &Table, after: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
-        let changed: Vec<String> = views_of(catalog, &before.namespace, &before.name)
-            .iter()
-            .filter_map(|object| match &object.kind {
-                ObjectKind::View(view) => Some(view.query.clone()),
-                _ => None,
-            })
-            .filter(|query| self.columns_with(query, before, catalog) != self.columns_with(query, after, catalog))
-            .collect();
-        self.redirect_views(catalog, (&before.namespace, &before.name), |query| {
-            let read =
-                before.schema.columns.iter().zip(&after.schema.columns).filter(|(old, _)| may_name(query, &old.name));
+        let mut subqueries = std::collections::HashMap::new();
+        for object in views_of(catalog, &before.namespace, &before.name) {
+            let ObjectKind::View(view) = &object.kind else { continue };
+            if self.columns_with(&view.query, before, catalog) == self.columns_with(&view.query, after, catalog) {
+                continue;
+            }
+            let pairs = before.schema.columns.iter().zip(&after.schema.columns);
+            let read = pairs.filter(|(old, _)| self.reads_column(&view.query, before, old.id, catalog));
             let list: Vec<_> = read
                 .map(|(old, new)| format!("{} AS {}", quote_identifier(&new.name), quote_identifier(&old.name)))
                 .collect();
-            changed.iter().any(|of| of == query).then(|| format!("(SELECT {} FROM {})", list.join(", "), path(after)))
-        })
+            subqueries.insert(view.query.clone(), format!("(SELECT {} FROM {})", list.join(", "), path(after)));
+        }
+        self.redirect_views(catalog, (&before.namespace, &before.name), |query| subqueries.get(query).cloned())
     }
 
     pub(super) async fn set_not_null(

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
 use meridian_proto::role::Privileges;
@@ -80,6 +81,8 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
                 let message = "number of referencing and referenced columns for foreign key disagree";
                 return Err(SqlError::new("42830", message));
             }
+            let other = catalog.table(id).filter(|_| id != table.id);
+            check_comparable((table, &columns), (other.as_deref().unwrap_or(table), &referred))?;
             let foreign = ForeignKey { table: id, columns: referred, on_delete: *on_delete, on_update: *on_update };
             (ConstraintKind::Foreign(foreign), "fkey")
         }
@@ -129,6 +132,29 @@ pub(super) fn referring(catalog: &StatementCatalog, table: TableId) -> Vec<(Arc<
 
 pub(super) fn foreign_to_hypertable(table: &Table) -> SqlError {
     SqlError::unsupported(format!("cannot have a foreign key to hypertable \"{}\"", table.name))
+}
+
+/// Refuses a foreign key whose values cannot be compared with those of its key.
+fn check_comparable(own: (&Table, &[ColumnId]), key: (&Table, &[ColumnId])) -> Result<(), SqlError> {
+    let family = |of: &SqlType| match of {
+        SqlType::Int2 | SqlType::Int4 => SqlType::Int8,
+        SqlType::Float4 => SqlType::Float8,
+        SqlType::Numeric(_) => SqlType::Numeric(None),
+        SqlType::Varchar(_) | SqlType::Char(_) => SqlType::Text,
+        other => other.clone(),
+    };
+    let pairs =
+        own.1.iter().zip(key.1).filter_map(|(from, to)| own.0.schema.column(*from).zip(key.0.schema.column(*to)));
+    for (from, to) in pairs {
+        if family(&from.sql_type) != family(&to.sql_type) {
+            let detail = format!(
+                "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
+                from.name, to.name, from.sql_type, to.sql_type
+            );
+            return Err(SqlError::new("42804", "foreign key constraint cannot be implemented").with_detail(detail));
+        }
+    }
+    Ok(())
 }
 
 pub(super) fn ids(table: &Table, names: &[String]) -> Result<Vec<ColumnId>, SqlError> {

@@ -31,7 +31,7 @@ impl Session {
         let options = self.copy_options(&copy.options)?;
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
-        let table = catalog.target(&copy.table)?;
+        let table = catalog.target_of_rows(&copy.table)?;
         self.check_unclaimed(&moment.view)?;
         catalog.check_table(&table, Privileges::INSERT)?;
         let mut given = positions(&table, &copy.columns)?;

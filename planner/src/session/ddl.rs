@@ -52,6 +52,19 @@ impl StatementCatalog {
         Ok(namespace.clone())
     }
 
+    /// Finds a table for new rows.
+    pub(super) fn target_of_rows(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
+        let table = self.target(name)?;
+        if table.hypertable().is_some() && self.view.table(table.id).is_some_and(|stored| stored.hypertable().is_none())
+        {
+            let message = format!("table \"{}\" takes no rows until create_hypertable is committed", table.name);
+            return Err(
+                SqlError::unsupported(message).with_hint("COMMIT first, or create the table in the same transaction.")
+            );
+        }
+        Ok(table)
+    }
+
     /// Fails with 42P07 if a table or another object has the name.
     pub(super) fn check_free(&self, namespace: &str, name: &str) -> Result<(), SqlError> {
         let qualified = Name { schema: Some(namespace.to_owned()), name: name.to_owned() };
@@ -83,8 +96,8 @@ impl Session {
         Ok((Arc::unwrap_or_clone(without_hidden(table)), catalog))
     }
 
-    /// Compiles the DEFAULT, CHECK and generated expressions of a table, so that an invalid one is refused now and not at
-    /// the first row.
+    /// Compiles the DEFAULT, CHECK and generated expressions of a table, so that an invalid one is refused now and not
+    /// at the first row.
     pub(super) fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
         RowMaker::new(Arc::new(table.clone()), vec![], &self.planning(catalog), &self.gateway.base).map(drop)
     }

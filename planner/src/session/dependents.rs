@@ -185,6 +185,18 @@ impl Session {
         Some(plan.schema().field_names())
     }
 
+    pub(super) fn reads_column(
+        &self,
+        query: &str,
+        table: &Table,
+        column: ColumnId,
+        catalog: &StatementCatalog,
+    ) -> bool {
+        let mut without = table.clone();
+        without.schema.columns.retain(|of| of.id != column);
+        self.columns_with(query, &without, catalog) != self.columns_with(query, table, catalog)
+    }
+
     /// The views that read a column.
     pub(super) fn views_of_column(
         &self,
@@ -192,12 +204,8 @@ impl Session {
         column: ColumnId,
         catalog: &StatementCatalog,
     ) -> Vec<Arc<Object>> {
-        let mut without = table.clone();
-        without.schema.columns.retain(|of| of.id != column);
-        let differs =
-            |query: &str| self.columns_with(query, &without, catalog) != self.columns_with(query, table, catalog);
         let mut views = views_of(catalog, &table.namespace, &table.name);
-        views.retain(|object| matches!(&object.kind, ObjectKind::View(view) if differs(&view.query)));
+        views.retain(|object| matches!(&object.kind, ObjectKind::View(view) if self.reads_column(&view.query, table, column, catalog)));
         views
     }
 

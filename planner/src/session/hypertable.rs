@@ -67,7 +67,7 @@ impl Session {
             return answer(call, &table, hypertable.id, false);
         }
         let command = command_of(call, &table)?;
-        check_partitioning(&table, &command, &catalog)?;
+        let partitioned = partitioned(&table, &command, &catalog)?;
         if self.has_rows(&table, &moment, cancel).await? {
             return Err(not_empty(call, &table.name));
         }
@@ -78,6 +78,7 @@ impl Session {
         }
         if self.transaction.is_some() && !catalog.overlay.created.contains(&table.id) {
             self.keep(Command::CreateHypertable(command))?;
+            self.open_mut()?.overlay.altered.insert(table.id, Arc::new(partitioned));
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
             let highest =
                 moment.view.tables().filter_map(|table| table.hypertable().map(|hypertable| hypertable.id)).max();
@@ -203,8 +204,8 @@ pub(super) fn seals_of<'a>(command: &'a mut Command, view: &'a CatalogView) -> O
     Some((view.table_by_name(namespace, name).filter(|table| table.hypertable().is_none() == is_new)?, seals))
 }
 
-/// Refuses a table that cannot have these dimensions. The catalog repeats the checks at the commit.
-fn check_partitioning(table: &Table, command: &CreateHypertable, catalog: &StatementCatalog) -> Result<(), SqlError> {
+/// The table with these dimensions, if it can have them. The catalog repeats the checks at the commit.
+fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCatalog) -> Result<Table, SqlError> {
     if workspace_of(&table.namespace).is_some() {
         return Err(SqlError::unsupported(format!("table \"{}\" has to be logged", table.name))
             .with_detail("A temporary table cannot be a hypertable."));
@@ -212,17 +213,22 @@ fn check_partitioning(table: &Table, command: &CreateHypertable, catalog: &State
     let names: Vec<String> =
         std::iter::once(&command.time_column).chain(command.space.iter().map(|(name, _)| name)).cloned().collect();
     let columns = ids(table, &names)?;
-    let space = columns[1..].iter().map(|column| SpaceDimension { column: *column, cells: 1 }).collect();
+    let space = columns[1..]
+        .iter()
+        .zip(&command.space)
+        .map(|(column, (_, cells))| SpaceDimension { column: *column, cells: cells.unwrap_or(1) })
+        .collect();
     let hypertable = Hypertable {
         id: 0,
         time_column: columns[0],
-        chunk_interval_us: 1,
+        chunk_interval_us: command.chunk_interval_us.unwrap_or(meridian_proto::catalog::CHUNK_INTERVAL_US_DEFAULT),
         past_intervals: vec![],
         space,
         compression: None,
     };
-    Table { kind: TableKind::Hypertable(hypertable), ..table.clone() }.check_keys()?;
-    if referring(catalog, table.id).is_empty() { Ok(()) } else { Err(foreign_to_hypertable(table)) }
+    let partitioned = Table { kind: TableKind::Hypertable(hypertable), ..table.clone() };
+    partitioned.check_keys()?;
+    if referring(catalog, table.id).is_empty() { Ok(partitioned) } else { Err(foreign_to_hypertable(table)) }
 }
 
 fn not_empty(call: &HypertableCall, table: &str) -> SqlError {

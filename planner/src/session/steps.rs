@@ -1,5 +1,5 @@
-//! Statements with parts that write or lock rows. The parts run one after the other at one snapshot, and see one another
-//! only through their results, as in PostgreSQL.
+//! Statements with parts that write or lock rows. The parts run one after the other at one snapshot, and see one
+//! another only through their results, as in PostgreSQL.
 
 use std::sync::Arc;
 

@@ -61,6 +61,7 @@ impl Session {
     /// Keeps a command for the commit.
     pub(super) fn keep(&mut self, command: Command) -> Result<(), SqlError> {
         let view = self.gateway.cluster.catalog.current();
+        self.open_mut()?.overlay.temporary = self.temporary.as_ref().map(|temporary| temporary.namespace());
         self.open_mut()?.push(&view, command);
         Ok(())
     }
@@ -118,8 +119,8 @@ impl Session {
         Ok(())
     }
 
-    /// Makes data nodes store a table in the transaction's definition. An existing table is claimed for that: others wait
-    /// for the end of the transaction, and its statements see every row that will ever be committed before (R17).
+    /// Makes data nodes store a table in the transaction's definition. An existing table is claimed for that: others
+    /// wait for the end of the transaction, and its statements see every row that will ever be committed before (R17).
     pub(super) async fn store_columns(&mut self, id: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
         let mut view = self.gateway.cluster.catalog.current();
         let dropped = || Refusal::Conflict(format!("table {id} was dropped"));

@@ -78,7 +78,7 @@ impl Session {
         self.check_may_write("INSERT")?;
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
-        let table = catalog.target(&insert.table)?;
+        let table = catalog.target_of_rows(&insert.table)?;
         self.check_unclaimed(&moment.view)?;
         catalog.check_table(&table, privileges(insert))?;
         let upsert = insert

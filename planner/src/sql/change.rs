@@ -95,7 +95,8 @@ impl Change {
         !self.others.is_empty() && table.primary_key().is_none()
     }
 
-    /// Query for the rows to change: the table's columns, the row's number if needed, `carried`, and the computed values.
+    /// Query for the rows to change: the table's columns, the row's number if needed, `carried`, and the computed
+    /// values.
     pub(crate) fn rows(&self, table: &Table, carried: &[ast::Expr]) -> Result<ast::Query, SqlError> {
         let has_hidden = table.schema.columns.iter().any(|column| column.is_hidden());
         let name = if has_hidden { format!("\"{STORED}\"") } else { self.target.written.to_string() };

@@ -1,5 +1,5 @@
-//! Enum types in plans. A value is stored and sent as its label, in a text field that carries the type's OID. Casts check
-//! the labels, and everything that orders values uses the labels' positions.
+//! Enum types in plans. A value is stored and sent as its label, in a text field that carries the type's OID. Casts
+//! check the labels, and everything that orders values uses the labels' positions.
 
 use std::sync::Arc;
 

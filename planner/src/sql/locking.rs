@@ -58,6 +58,9 @@ pub(super) fn locking_query(mut query: ast::Query) -> Result<LockingQuery, SqlEr
         return Err(SqlError::unsupported("FOR UPDATE of subqueries and functions is not supported")
             .with_hint("Name the tables: FOR UPDATE OF table."));
     }
+    let ctes: Vec<String> =
+        shown.with.iter().flat_map(|with| &with.cte_tables).map(|cte| identifier(&cte.alias.name)).collect();
+    targets.retain(|target| target.name.schema.is_some() || !ctes.contains(&target.name.name));
     targets.retain(|target| named.is_empty() || named.iter().any(|name| is_named(target, name)));
     let wait = match locks.iter().find_map(|lock| lock.nonblock.as_ref()) {
         None => RowWait::Wait,

@@ -44,8 +44,8 @@ impl Returning {
         Some(positions)
     }
 
-    /// The clause for a statement with further tables, and the columns of those tables that must be carried along behind
-    /// the written rows. `columns_of` gives the names of a query's columns.
+    /// The clause for a statement with further tables, and the columns of those tables that must be carried along
+    /// behind the written rows. `columns_of` gives the names of a query's columns.
     pub(crate) fn joined(
         &self,
         table: &Table,

@@ -8,6 +8,7 @@ use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan};
 
 use super::dialect::Postgres;
+use super::spellings::respelled;
 use super::tokens::{position_of, syntax_error, tokenize};
 use crate::error::SqlError;
 

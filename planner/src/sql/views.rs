@@ -4,13 +4,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, VisitMut};
-use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 
 use super::ddl::{identifier, object_name};
 use super::statement::Name;
 use super::syntax::parse_query_text;
-use super::tokens::tokenize;
 use crate::error::SqlError;
 
 /// The text of a query after `replace` has seen each of its relations. A replacement is the text of another relation or
@@ -19,21 +17,6 @@ pub(crate) fn map_relations(text: &str, replace: &mut dyn FnMut(&Name) -> Option
     let mut query = Arc::unwrap_or_clone(parse_query_text(text)?);
     let failed = query.visit(&mut Mapping { replace, ctes: Vec::new() }).break_value();
     failed.map_or_else(|| Ok(query.to_string()), Err)
-}
-
-/// Whether a query may read a column of this name: it has the name, a `*` or a natural join.
-pub(crate) fn may_name(text: &str, column: &str) -> bool {
-    let tokens = tokenize(text).unwrap_or_default();
-    tokens.windows(2).any(|pair| match (&pair[0].token, &pair[1].token) {
-        (Token::Word(word), _) | (_, Token::Word(word))
-            if word.value.eq_ignore_ascii_case(column) || word.value == "NATURAL" =>
-        {
-            true
-        }
-        (Token::Mul, Token::Word(word)) => word.value == "FROM",
-        (Token::Mul, Token::Comma) => true,
-        _ => false,
-    })
 }
 
 struct Mapping<'a> {

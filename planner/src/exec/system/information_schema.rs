@@ -33,7 +33,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         "schemata" => schemas(catalog).iter().map(|(oid, name)| schema(catalog, *oid, name)).collect(),
         "tables" => all().filter(RelationRow::has_rows).map(|relation| table(database, &relation)).collect(),
         "views" => all().filter(RelationRow::is_view).map(|relation| self::view(catalog, &relation)).collect(),
-        "columns" => all().filter(RelationRow::has_rows).flat_map(|relation| columns(database, &relation)).collect(),
+        "columns" => all().filter(RelationRow::has_rows).flat_map(|relation| columns(catalog, &relation)).collect(),
         "sequences" => sequences::information(catalog),
         "table_privileges" | "role_table_grants" => {
             relations().flat_map(|relation| table_privileges(catalog, &relation)).collect()
@@ -126,8 +126,10 @@ fn column_privileges(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<
     relation.columns.iter().flat_map(of_column).collect()
 }
 
-fn columns(database: &str, relation: &RelationRow) -> Vec<Named> {
+fn columns(catalog: &StatementCatalog, relation: &RelationRow) -> Vec<Named> {
+    let (database, enums) = (catalog.database.as_str(), crate::sql::plan::Relations::enums(catalog));
     let row = |column: &ColumnRow| {
+        let own_type = enums.by_oid(column.type_oid);
         let identity = match column.generated {
             Some(GeneratedKind::Identity { is_always }) => Some(if is_always { "ALWAYS" } else { "BY DEFAULT" }),
             _ => None,
@@ -139,14 +141,14 @@ fn columns(database: &str, relation: &RelationRow) -> Vec<Named> {
             ("ordinal_position", column.number.into()),
             ("column_default", column.default.clone().filter(|_| stored.is_none()).into()),
             ("is_nullable", yes_or_no(!column.not_null).into()),
-            ("data_type", data_type(column).into()),
+            ("data_type", own_type.map_or_else(|| data_type(column), |_| "USER-DEFINED".to_owned()).into()),
             ("character_maximum_length", length(column).into()),
             ("character_octet_length", octets(column).into()),
             ("datetime_precision", second_digits(column).into()),
             ("interval_type", interval_fields(column).into()),
             ("udt_catalog", database.into()),
-            ("udt_schema", "pg_catalog".into()),
-            ("udt_name", short_name(column).into()),
+            ("udt_schema", own_type.map_or("pg_catalog", |of| of.namespace.as_str()).into()),
+            ("udt_name", own_type.map_or(short_name(column), |of| of.name.as_str()).into()),
             ("dtd_identifier", column.number.to_string().into()),
             ("is_self_referencing", "NO".into()),
             ("is_identity", yes_or_no(identity.is_some()).into()),

@@ -125,7 +125,7 @@ impl Keeper {
                     "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
                     table.name, reference.name
                 );
-                let key = key_text(table, &reference.positions, come, row, format);
+                let key = key_text(table, &reference.positions, come, row, format, str::to_owned);
                 let detail = format!("{key} is not present in table \"{}\".", other.name);
                 return Err(SqlError::new("23503", message).with_detail(detail).about(table, Some(&reference.name)));
             }
@@ -310,7 +310,7 @@ fn still_referenced(
         table.name, reference.name, other.name
     );
     let row = reference.hashes_of_pointing(pointing)?.into_iter().flatten().find_map(|hash| lost.get(&hash).copied());
-    let key = key_text(table, &reference.referred, gone, row.unwrap_or_default(), format);
+    let key = key_text(table, &reference.referred, gone, row.unwrap_or_default(), format, str::to_owned);
     let detail = format!("{key} is still referenced from table \"{}\".", other.name);
     Ok(SqlError::new("23503", message).with_detail(detail).about(other, Some(&reference.name)))
 }

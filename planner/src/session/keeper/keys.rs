@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter, filter_record_batch, interleave_record_batch, take_record_batch};
+use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::{Format, to_text};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
@@ -89,21 +90,23 @@ impl WatchedKey {
 
     fn violated(&self, table: &Table, rows: &RecordBatch, row: usize, format: &Format) -> SqlError {
         let message = format!("duplicate key value violates unique constraint \"{}\"", self.name);
-        let detail = format!("{} already exists.", key_text(table, &self.positions, rows, row, format));
+        let detail =
+            format!("{} already exists.", key_text(table, &self.positions, rows, row, format, quote_identifier));
         SqlError::new("23505", message).with_detail(detail).about(table, Some(&self.name))
     }
 }
 
-/// The text of a key in error messages: `Key (a, b)=(1, x)`.
+/// The text of a key in error messages: `Key (a, b)=(1, x)`. PostgreSQL quotes the names of unique keys only.
 pub(in crate::session) fn key_text(
     table: &Table,
     positions: &[usize],
     rows: &RecordBatch,
     row: usize,
     format: &Format,
+    shown: fn(&str) -> String,
 ) -> String {
     let columns = positions.iter().map(|position| &table.schema.columns[*position]);
-    let names: Vec<&str> = columns.clone().map(|column| column.name.as_str()).collect();
+    let names: Vec<String> = columns.clone().map(|column| shown(&column.name)).collect();
     let value = |(column, position): (&meridian_proto::schema::Column, &usize)| {
         to_text(&column.sql_type, rows.column(*position), row, format).unwrap_or_else(|| "null".to_owned())
     };
