@@ -8,10 +8,10 @@ use meridian_proto::SqlType;
 use super::Call;
 use super::statements::only;
 use crate::error::SqlError;
-use crate::exec::stream::cancellable;
 use crate::gateway::columnar::import::{column_type, import};
 use crate::outcome::Outcome;
 use crate::sql::statement::Name;
+use crate::stream::cancellable;
 
 /// Bad rows that one batch may have. Finding each takes several statements, and more of them mean a wrong program.
 const REJECTED_MAX: usize = 1000;

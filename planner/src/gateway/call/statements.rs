@@ -15,12 +15,12 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Call, Caller};
 use crate::error::SqlError;
-use crate::exec::stream::{cancellable, check};
 use crate::gateway::columnar::export;
 use crate::gateway::columnar::import::{import, natural_type};
 use crate::outcome::Outcome;
 use crate::sql::Statement;
 use crate::sql::errors::canceled;
+use crate::stream::{cancellable, check};
 
 /// Size of a result's batch. gRPC clients refuse messages above 4 MiB by default.
 const BATCH_BYTES_MAX: usize = 2 << 20;

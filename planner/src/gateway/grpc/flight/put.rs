@@ -16,7 +16,6 @@ use tonic::Status;
 
 use super::handle::{Handle, decode, encode};
 use crate::error::SqlError;
-use crate::exec::stream::cancellable;
 use crate::gateway::call::Call;
 use crate::gateway::call::load::{column_definitions, qualified};
 use crate::gateway::call::statements::{Output, Script};
@@ -24,6 +23,7 @@ use crate::gateway::columnar::ipc::{Decoder, Joined, malformed};
 use crate::gateway::grpc::status::of_request;
 use crate::gateway::pg::DATABASE;
 use crate::sql::statement::Name;
+use crate::stream::cancellable;
 
 type Messages = BoxStream<'static, Result<FlightData, Status>>;
 
