@@ -89,12 +89,18 @@ impl Call {
     }
 
     async fn create_producers(&mut self) -> Result<(), SqlError> {
-        if !has_producers(&self.door.context.cluster.catalog.current())? {
-            for statement in CREATE {
-                maintain(&self.door, statement, &self.cancel).await?;
+        if has_producers(&self.door.context.cluster.catalog.current())? {
+            return Ok(());
+        }
+        for statement in CREATE {
+            match maintain(&self.door, statement, &self.cancel).await {
+                // IF NOT EXISTS does not cover a creation at the same moment.
+                Err(error) if matches!(error.sqlstate.as_str(), "42P06" | "42P07") => {}
+                created => created?,
             }
-            // The table may be another role's, created at the same moment.
-            has_producers(&*self.door.newest_catalog().await?)?;
+        }
+        if !has_producers(&*self.door.newest_catalog().await?)? {
+            return Err(SqlError::new("40001", format!("table {SCHEMA}.{TABLE} is being created")));
         }
         Ok(())
     }

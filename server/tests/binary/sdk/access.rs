@@ -1,5 +1,7 @@
 //! The port's address, and who may do what through it.
 
+use std::time::Duration;
+
 use meridian_client::{Client, Options};
 
 use super::{numbers, texts, url};
@@ -79,4 +81,23 @@ async fn only_a_port_by_default_is_handed_over_to_another_node() {
     second.wait_ready();
     assert!(first.log().contains("set `grpc.listen`"));
     assert_eq!(first.connect().await.one("SELECT 1").await, "1");
+}
+
+#[tokio::test]
+async fn calls_beyond_the_limits_of_a_node_wait_or_are_refused() {
+    let node = Node::start_with(&["--set=sql.message_memory=1MiB", "--set=sql.connections=2"]);
+    let client = Client::connect(url(&node)).await.unwrap();
+    let impatient = Client::connect(Options::new(url(&node)).retry_for(Duration::ZERO)).await.unwrap();
+    client.execute("CREATE TABLE t (n bigint)", &[]).await.unwrap();
+    let error = client.write_once("t", &numbers(0..200_000), "large", 1).await.unwrap_err();
+    assert!(error.sqlstate == "54000" && error.hint.unwrap().contains("sql.message_memory"));
+
+    let endless = async || client.query("SELECT * FROM generate_series(1, 1000000000000)", &[]).await.unwrap();
+    let running = [endless().await, endless().await];
+    assert_eq!(impatient.execute("SELECT 1", &[]).await.unwrap_err().sqlstate, "53300");
+    drop(running);
+
+    let mut writer = client.writer("t");
+    writer.write_batch(&numbers(0..400_000)).await.unwrap();
+    assert_eq!(writer.close().await.unwrap().into_result(), Ok(400_000));
 }

@@ -52,6 +52,7 @@ async fn prometheus_writes_what_it_scrapes() {
     std::fs::write(folder.path().join("prometheus.yml"), configuration.to_string()).unwrap();
     let _prometheus = tokio::process::Command::new("prometheus")
         .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data", "--web.listen-address", &port.address()])
+        .arg("--log.level=warn")
         .current_dir(folder.path())
         .kill_on_drop(true)
         .spawn()
