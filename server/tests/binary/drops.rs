@@ -65,9 +65,9 @@ async fn a_chunk_whose_folder_is_lost_is_damage_and_no_empty_table() {
     sql.run("CREATE TABLE filler (v text)").await;
     let shard = node.folder().join("data/shard-0");
     let (folder, first_log) = (shard.join("chunks/1"), shard.join("wal/0000000000000001.wal"));
-    // Until the log holds nothing of the table any more.
+    // Until the log holds nothing of the table any more. Equal texts would take no room in it.
     while !folder.join("MANIFEST").exists() || first_log.exists() {
-        sql.run("INSERT INTO filler SELECT repeat('x', 1000) FROM generate_series(1, 4000)").await;
+        sql.run("INSERT INTO filler SELECT repeat('x', 1000) || n FROM generate_series(1, 4000) n").await;
     }
     drop(sql);
     assert_eq!(node.stop(), Some(0));
