@@ -543,7 +543,15 @@ impl<'a> Planning<'a> {
 
     /// Simplifies an expression. One without columns and volatile functions becomes a literal.
     pub(crate) fn simplify(&self, expr: Expr) -> Result<Expr> {
-        let context = SimplifyContext::builder().with_config_options(Arc::clone(self.base.config_options())).build();
+        self.simplify_over(expr, Arc::new(DFSchema::empty()))
+    }
+
+    /// Simplifies an expression over the columns of `schema`.
+    pub(crate) fn simplify_over(&self, expr: Expr, schema: Arc<DFSchema>) -> Result<Expr> {
+        let context = SimplifyContext::builder()
+            .with_config_options(Arc::clone(self.base.config_options()))
+            .with_schema(schema)
+            .build();
         ExprSimplifier::new(context).simplify(expr)
     }
 }

@@ -1,6 +1,7 @@
 //! The SQL files of `scenarios/`, each line answered as PostgreSQL 15 answers it.
 //!
-//! A line must succeed unless it ends with `-- fails`. A line that starts with `--!` goes to Meridian alone.
+//! A line must succeed unless it ends with `-- fails`. A line that starts with `--!` goes to Meridian alone. The
+//! hypertable of a file is named `m`.
 
 use std::path::Path;
 
@@ -57,7 +58,8 @@ async fn run(twins: &Twins, text: &str, compresses: bool) -> Vec<String> {
             differences.push(format!("{number}: {line}\n  Meridian:   {ours:?}\n  PostgreSQL: {theirs:?}"));
         }
         is_in_block = line.starts_with("BEGIN") || is_in_block && !["COMMIT;", "ROLLBACK;"].contains(&line);
-        if compresses && !is_in_block && ours.sqlstate().is_none() && !line.starts_with("SELECT") {
+        let has_written = line == "COMMIT;" || line.contains(" m ") && !line.starts_with("SELECT");
+        if compresses && has_written && !is_in_block && ours.sqlstate().is_none() {
             twins.compress().await;
         }
     }

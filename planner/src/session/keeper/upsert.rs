@@ -59,7 +59,9 @@ impl Upsert {
         let mut compiled = Vec::with_capacity(exprs.len());
         for expr in exprs {
             check_row_condition(&expr, "ON CONFLICT clause")?;
-            compiled.push(state.create_physical_expr(planning.simplify(expr.unalias())?, &columns)?);
+            compiled.push(
+                state.create_physical_expr(planning.simplify_over(expr.unalias(), Arc::clone(&columns))?, &columns)?,
+            );
         }
         let condition = update.condition.as_ref().and_then(|_| compiled.pop());
         let maker = RowMaker::new(Arc::clone(table), (0..table.schema.columns.len()).collect(), planning, state)?;

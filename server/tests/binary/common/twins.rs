@@ -36,8 +36,10 @@ impl Twins {
     pub async fn compress(&self) {
         let tables = "SELECT hypertable_schema || '.' || hypertable_name FROM timescaledb_information.hypertables WHERE compression_enabled";
         for table in self.ours.rows(tables).await {
-            for function in ["decompress_chunk", "compress_chunk"] {
-                self.ours.run(&format!("SELECT {function}(chunk, true) FROM show_chunks('{table}') chunk")).await;
+            for chunk in
+                self.ours.rows(&format!("SELECT compress_chunk(chunk, true) FROM show_chunks('{table}') chunk")).await
+            {
+                self.ours.run(&format!("CALL recompress_chunk('{chunk}', true)")).await;
             }
         }
     }
