@@ -140,6 +140,16 @@ fn every_exception_says_why() {
 }
 
 #[test]
+fn unsafe_code_says_why_it_is_safe() {
+    check_all(|_, source| {
+        let lines: Vec<&str> = source.text.lines().collect();
+        let is_unsafe = |at: &usize| ["{", "impl"].iter().any(|next| lines[*at].contains(&["unsafe", next].join(" ")));
+        let is_bare = |at: &usize| !lines[at.saturating_sub(5)..=*at].iter().any(|line| line.contains("SAFETY"));
+        (0..lines.len()).filter(is_unsafe).filter(is_bare).map(|at| format!("line {}: no reason", at + 1)).collect()
+    });
+}
+
+#[test]
 fn comments_fit_the_page() {
     check_all(|_, source| {
         let wide =

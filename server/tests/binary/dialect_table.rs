@@ -22,7 +22,8 @@ async fn answer(sql: &Sql, statement: &str) -> String {
 /// `statements` has one statement a line. A line that ends in `-- refused` is not run by PostgreSQL.
 async fn compare(statements: &str) {
     let (node, postgres) = (Node::start(), Postgres::start());
-    let (ours, theirs) = (node.connect().await, postgres.connect().await);
+    postgres.connect().await.run("CREATE DATABASE meridian").await;
+    let (ours, theirs) = (node.connect().await, Sql::connect(postgres.port()).await);
     let mut differences = Vec::new();
     for line in statements.lines().filter(|line| !line.is_empty() && !line.starts_with("--")) {
         let expected = if line.ends_with("-- refused") { REFUSED.to_owned() } else { answer(&theirs, line).await };
