@@ -118,6 +118,9 @@ impl Memtable {
                 self.rows -= (before - batch.num_rows()) as u64;
             }
             self.push(CommittedRows { batch, commits: Commits::All(commit), bytes });
+            if self.small_tail >= SMALL_BATCHES_MAX {
+                self.merge_small_tail()?;
+            }
         }
         Ok(())
     }

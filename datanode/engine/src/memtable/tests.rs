@@ -157,6 +157,17 @@ fn small_batches_are_put_together_and_keep_their_timestamps() {
 }
 
 #[test]
+fn small_transactions_are_put_together_and_keep_their_timestamps() {
+    let mut memtable = Memtable::default();
+    for n in 0..1000 {
+        memtable.stage(id(n as u64), CommandId(0), batch(&[(n, Some("host"), n)]), 2000).unwrap();
+        memtable.commit(id(n as u64), Ts(n as u64), &none(&schema())).unwrap();
+    }
+    assert!(memtable.contents().committed.len() < 100);
+    assert_eq!(seen(&memtable, &at(499)), (0..500).collect::<Vec<_>>());
+}
+
+#[test]
 fn what_could_not_be_flushed_comes_back_with_what_was_decided_meanwhile() {
     let mut memtable = Memtable::default();
     memtable.insert(batch(&[(1, None, 1)]), Ts(10), 100).unwrap();
