@@ -189,57 +189,84 @@ fn put_strings(offsets: &[i32], bytes: &[u8], out: &mut Vec<u8>) {
         return out.extend_from_slice(&bytes[offsets[0] as usize..offsets[offsets.len() - 1] as usize]);
     };
     out.extend_from_slice(&(entries.len() as u32).to_le_bytes());
-    put_integers(&entries.iter().map(|(_, entry)| entry.len() as u32).collect::<Vec<_>>(), out);
-    entries.iter().for_each(|(_, entry)| out.extend_from_slice(entry));
+    put_integers(&entries.iter().map(|entry| entry.len() as u32).collect::<Vec<_>>(), out);
+    entries.iter().for_each(|entry| out.extend_from_slice(entry));
     put_between(&codes, 0, entries.len() as i64 - 1, out);
 }
 
-/// A distinct string with its [`key`].
-type Entry<'a> = (u128, &'a [u8]);
-
 /// The distinct strings and each row's code; `None` if more than three in four strings are distinct.
-fn dictionary<'a>(offsets: &[i32], bytes: &'a [u8]) -> Option<(Vec<Entry<'a>>, Vec<u16>)> {
+fn dictionary<'a>(offsets: &[i32], bytes: &'a [u8]) -> Option<(Vec<&'a [u8]>, Vec<u16>)> {
     let rows = offsets.len() - 1;
     let entries_max = (rows / 4 * 3).min(ENTRIES_MAX);
     if entries_max == 0 {
         return None;
     }
-    let mut slots = vec![u16::MAX; (2 * entries_max).next_power_of_two()];
-    let mask = slots.len() - 1;
-    let (mut entries, mut codes) = (Vec::<Entry<'a>>::with_capacity(entries_max.min(128)), vec![0; rows]);
-    for (code, ends) in codes.iter_mut().zip(offsets.windows(2)) {
-        let rest = &bytes[ends[0] as usize..];
-        let value = &rest[..(ends[1] - ends[0]) as usize];
-        let key = key(value, rest);
-        let is_same = |entry: &Entry<'_>| {
-            entry.0 == key && entry.1.len() == value.len() && (value.len() <= 16 || entry.1 == value)
-        };
-        let first = ((key as u64 ^ (key >> 64) as u64).wrapping_mul(0x9e37_79b9_7f4a_7c15) >> 32) as usize;
-        let mut slot = (first * slots.len()) >> 32;
-        let last = slot + PROBES_MAX;
-        *code = loop {
-            match entries.get(usize::from(slots[slot & mask])) {
-                Some(entry) if is_same(entry) => break slots[slot & mask],
-                Some(_) if slot < last => slot += 1,
-                _ if entries.len() == entries_max => return None,
-                // An entry that loses its slot here is entered again later, which costs only space.
-                _ => {
-                    slots[slot & mask] = entries.len() as u16;
-                    entries.push((key, value));
-                }
-            }
-        };
+    let slots = vec![u16::MAX; (8 * entries_max).min(2 * ENTRIES_MAX).next_power_of_two()];
+    let mut known = Dictionary { slots, keys: Vec::with_capacity(32), entries: Vec::with_capacity(32) };
+    let (mut codes, mut row) = (vec![0; rows], 0);
+    while row < rows {
+        codes[row] = known.enter(&bytes[offsets[row] as usize..offsets[row + 1] as usize]);
+        if known.entries.len() > entries_max {
+            return None;
+        }
+        row += 1 + known.look_up_short(&offsets[row + 1..], bytes, &mut codes[row + 1..]);
     }
-    Some((entries, codes))
+    Some((known.entries, codes))
 }
 
-/// A string of up to 16 bytes as a number, or the hash of a longer one. `rest` begins with the string.
-#[inline]
-fn key(value: &[u8], rest: &[u8]) -> u128 {
-    match (value.len(), rest.first_chunk()) {
-        (17.., _) => xxh3_128(value),
-        (1.., Some(bytes)) => u128::from_le_bytes(*bytes) & (u128::MAX >> (128 - 8 * value.len())),
-        _ => value.iter().rev().fold(0, |key, byte| key << 8 | u128::from(*byte)),
+/// A hash table of strings. The key of a short string is its bytes filled up to 16, with its length in the last one.
+struct Dictionary<'a> {
+    slots: Vec<u16>,
+    keys: Vec<u128>,
+    entries: Vec<&'a [u8]>,
+}
+
+impl<'a> Dictionary<'a> {
+    /// Fills in codes for as long as strings are short and stand in their first slot, as nearly all tags do. Returns
+    /// their number. The loop is a function of its own, so that its state stays in registers.
+    #[inline(never)]
+    fn look_up_short(&self, offsets: &[i32], bytes: &[u8], codes: &mut [u16]) -> usize {
+        const MASKS: [[u8; 16]; 2] = [[0xff; 16], [0; 16]];
+        let look_up = |start: usize, length: usize| {
+            let mask = MASKS.as_flattened()[1 + 15usize.checked_sub(length)?..].first_chunk()?;
+            let value = u128::from_le_bytes(*bytes.get(start..start + 16)?.first_chunk()?);
+            let key = value & u128::from_le_bytes(*mask) | (length as u128) << 120;
+            let code = self.slots[self.first_slot(key)];
+            (*self.keys.get(usize::from(code))? == key).then_some(code)
+        };
+        for (row, (code, ends)) in codes.iter_mut().zip(offsets.windows(2)).enumerate() {
+            let Some(found) = look_up(ends[0] as u32 as usize, (ends[1] - ends[0]) as usize) else { return row };
+            *code = found;
+        }
+        codes.len()
+    }
+
+    /// The code of any string, which is added if it is new.
+    fn enter(&mut self, value: &'a [u8]) -> u16 {
+        let key = match value.len() {
+            16.. => xxh3_128(value) | 0xff << 120,
+            length => value.iter().rev().fold(0, |key, byte| key << 8 | u128::from(*byte)) | (length as u128) << 120,
+        };
+        let mut slot = self.first_slot(key);
+        for _ in 0..PROBES_MAX {
+            let code = usize::from(self.slots[slot]);
+            match self.keys.get(code) {
+                Some(found) if *found == key && self.entries[code] == value => return code as u16,
+                Some(_) => slot = (slot + 1) & (self.slots.len() - 1),
+                None => break,
+            }
+        }
+        // An entry that loses its slot here is entered again later, which costs only space.
+        self.slots[slot] = self.entries.len() as u16;
+        self.keys.push(key);
+        self.entries.push(value);
+        self.slots[slot]
+    }
+
+    #[inline]
+    fn first_slot(&self, key: u128) -> usize {
+        let hash = (key as u64 ^ ((key >> 64) as u64).rotate_left(5)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        ((hash >> 32) as usize * self.slots.len()) >> 32
     }
 }
 
