@@ -71,7 +71,7 @@ impl MergeTarget {
         let is_left: BooleanArray =
             (0..count as u32).map(|row| Some(gone.binary_search(&row).is_err())).collect::<Vec<_>>().into();
         let batch = filter_record_batch(&rows.batch, &is_left).map_err(arrow)?;
-        Ok(GroupRows { commits: commits[..batch.num_rows()].to_vec(), batch })
+        Ok(GroupRows { commits: is_left.values().set_indices().map(|row| commits[row]).collect(), batch })
     }
 
     /// R9: commit timestamps are kept as long as a snapshot may need them. Every snapshot above the horizon sees the
@@ -120,10 +120,17 @@ impl<F: DiskFile> Cursor<F> {
 
     async fn load(&mut self, target: &MergeTarget) -> Result<(), EngineError> {
         let before = self.current.take();
-        if self.group_next == self.source.reader.row_groups().len() {
-            return Ok(());
-        }
-        let rows = target.read(&self.source, self.group_next).await?;
+        let rows = loop {
+            if self.group_next == self.source.reader.row_groups().len() {
+                return Ok(());
+            }
+            let rows = target.read(&self.source, self.group_next).await?;
+            if rows.batch.num_rows() > 0 {
+                break rows;
+            }
+            // All rows of this row group are purged.
+            self.group_next += 1;
+        };
         let keys = target.keys.of(&rows.batch).await.map_err(arrow)?;
         let follows = before.is_none_or(|before| before.keys.compare(before.at - 1, &keys, 0).is_le());
         let is_sorted = is_sorted(&keys, rows.batch.num_rows()).await;
