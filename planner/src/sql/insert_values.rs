@@ -248,7 +248,7 @@ mod tests {
     fn constants_are_read_as_the_parser_reads_them() {
         let (values, rest) =
             Values::scan(" ('it''s)', -1.5e-3 ,NULL,$2::int),\n('', -0, true, $3::int) RETURNING a").unwrap();
-        let shown = |at| values.expression(at / 4, at % 4).unwrap().unwrap().to_string();
+        let shown = |at: usize| values.expression(at / 4, at % 4).unwrap().unwrap().to_string();
         let expected = ["'it''s)'", "-1.5e-3", "NULL", "$2::INTEGER", "''", "0", "true", "$3::INTEGER"];
         assert_eq!((0..8).map(shown).collect::<Vec<_>>(), expected);
         assert_eq!(rest, "RETURNING a");

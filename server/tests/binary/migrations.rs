@@ -67,6 +67,18 @@ async fn a_crash_during_commit_leaves_all_or_nothing() {
 }
 
 #[tokio::test]
+async fn a_table_whose_rows_were_all_replaced_is_purged_and_changed_again() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    // More rows than a row group has, and more bytes than one write takes.
+    sql.run("CREATE TABLE t AS SELECT n, repeat('x', 700) AS s FROM generate_series(1, 100000) n").await;
+    sql.run("UPDATE t SET n = n + 1").await;
+    sql.run("ALTER TABLE t ADD PRIMARY KEY (n)").await;
+    sql.run("UPDATE t SET n = n + 1").await;
+    assert_eq!(sql.one("SELECT count(*), min(n), max(n) FROM t").await, "100000|3|100002");
+}
+
+#[tokio::test]
 async fn refused_ddl_takes_the_rows_with_it() {
     let node = Node::start();
     let (sql, other) = (node.connect().await, node.connect().await);

@@ -11,6 +11,9 @@ use meridian_proto::{ChunkId, Refusal, Ts, wire};
 
 use super::{StatementStamp, Transaction};
 
+/// Size at which new rows are cut into several pieces. A shard takes 64 MiB at once, and rows differ in length.
+const PIECE_BYTES: usize = 16 << 20;
+
 /// The deleted and the new rows of one chunk.
 #[derive(Default)]
 struct Part {
@@ -67,15 +70,21 @@ impl Transaction {
     ) -> Result<(), Refusal> {
         self.check_failed()?;
         self.core.note_snapshot(stamp.snapshot);
-        let is_one_phase = is_all && parts.len() == 1 && !self.core.has_writes();
+        let is_only_chunk = is_all && parts.len() == 1;
         let options = RecordBatchOptions::new().with_row_count(Some(0));
         let schema = table.schema.arrow();
         let columns = schema.fields().iter().map(|field| arrow::array::new_empty_array(field.data_type())).collect();
         let nothing = RecordBatch::try_new_with_options(schema, columns, &options);
         let nothing = nothing.map_err(|error| Refusal::Protocol(error.to_string()))?;
         for (chunk, part) in parts {
-            let rows = part.come.unwrap_or_else(|| nothing.clone());
-            if is_one_phase {
+            let mut rows = part.come.unwrap_or_else(|| nothing.clone());
+            let piece_rows = rows.num_rows().div_ceil(rows.get_array_memory_size() / PIECE_BYTES + 1);
+            while rows.num_rows() > piece_rows {
+                let piece = self.core.stage(chunk);
+                self.start_piece(piece, rows.slice(0, piece_rows), None, table.schema.version, stamp).await?;
+                rows = rows.slice(piece_rows, rows.num_rows() - piece_rows);
+            }
+            if is_only_chunk && !self.core.has_writes() {
                 self.confirm_old_locks().await?;
                 let piece = self.core.only(chunk);
                 let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
