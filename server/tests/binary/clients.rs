@@ -89,6 +89,9 @@ fn psql_describes_what_there_is() {
         let printed = psql(&node, command);
         assert!(printed.contains(expected), "{command}: {printed}");
     }
+    psql(&node, "CREATE TABLE tree (id int PRIMARY KEY, parent int REFERENCES tree)");
+    let keys = psql(&node, "\\d tree");
+    assert!(keys.contains("Foreign-key constraints:") && keys.contains("Referenced by:"), "{keys}");
     for command in ["\\di", "\\ds", "\\dm", "\\dv", "\\df", "\\db", "\\dL", "\\dC", "\\do", "\\dD", "\\dRp", "\\des"] {
         psql(&node, command);
     }

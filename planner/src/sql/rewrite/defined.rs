@@ -15,6 +15,8 @@ use crate::sql::syntax::{parse_expression, parse_query_text};
 type Definition = (&'static str, &'static str);
 
 const TABLES: &[Definition] = &[
+    // No table is a partition. psql asks for every table with foreign keys.
+    ("pg_partition_ancestors", "SELECT NULL::regclass AS relid WHERE false -- for any $1"),
     ("pg_show_all_settings", "SELECT * FROM pg_catalog.pg_settings"),
     (
         "pg_options_to_table",
@@ -31,6 +33,7 @@ const TABLES: &[Definition] = &[
 
 const SCALARS: &[Definition] = &[
     ("gen_random_uuid", "uuid()::uuid"),
+    ("pg_partition_ancestors", "unnest('{}'::oid[]) -- for any $1"),
     // Indexes have no files of their own.
     ("pg_indexes_size", "(0 * pg_table_size($1))"),
     (
@@ -41,13 +44,17 @@ const SCALARS: &[Definition] = &[
 ];
 
 pub(super) fn in_from(table: &mut TableFactor) -> Result<(), SqlError> {
-    let (name, arguments, alias) = match &*table {
-        TableFactor::Table { name, args: Some(args), alias, with_ordinality: false, .. } => (name, &args.args, alias),
-        TableFactor::Function { name, args, alias, with_ordinality: false, .. } => (name, args, alias),
+    let (name, arguments, alias, is_numbered) = match &*table {
+        TableFactor::Table { name, args: Some(args), alias, with_ordinality, .. } => {
+            (name, &args.args, alias, *with_ordinality)
+        }
+        TableFactor::Function { name, args, alias, with_ordinality, .. } => (name, args, alias, *with_ordinality),
         _ => return Ok(()),
     };
     let Some(definition) = find(TABLES, name) else { return Ok(()) };
-    let subquery = Box::new(filled((*parse_query_text(definition.1)?).clone(), definition, arguments)?);
+    let numbered = format!("SELECT *, row_number() OVER () AS ordinality FROM ({}\n) _rows", definition.1);
+    let query = parse_query_text(if is_numbered { &numbered } else { definition.1 })?;
+    let subquery = Box::new(filled((*query).clone(), definition, arguments)?);
     let own = TableAlias { explicit: true, name: Ident::new(definition.0), columns: vec![], at: None };
     let alias = alias.clone().or(Some(own));
     *table = TableFactor::Derived { lateral: !arguments.is_empty(), subquery, alias, sample: None };
