@@ -194,7 +194,7 @@ mod tests {
     #[test]
     fn casts_name_them_in_every_form() {
         let check = |name: &str, expected: Option<CatalogType>| {
-            let expr = super::super::syntax::parse_expression(&format!("x::{name}")).unwrap();
+            let expr = crate::sql::syntax::parse_expression(&format!("x::{name}")).unwrap();
             let ast::Expr::Cast { data_type, .. } = expr else { panic!("{name}") };
             assert_eq!(CatalogType::of_cast(&data_type), expected, "{name}");
         };

@@ -142,3 +142,37 @@ pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -
 pub(super) fn denied(what: &str, name: &str) -> SqlError {
     SqlError::new("42501", format!("permission denied for {what} {name}"))
 }
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::CatalogVersion;
+    use meridian_proto::catalog::{CatalogDelta, Noun};
+    use meridian_proto::role::{Grant, Membership};
+
+    use super::*;
+
+    fn role(id: u32, groups: &[u32], inherits: bool) -> Noun {
+        let member = |id: &u32| Membership { role: RoleId(*id), is_admin: false };
+        let member_of = groups.iter().map(member).collect();
+        Noun::Role(Role { id: RoleId(id), name: format!("r{id}"), inherits, member_of, ..Role::default() })
+    }
+
+    fn view(changed: Vec<Noun>) -> CatalogView {
+        let delta = CatalogDelta { from: CatalogVersion(0), to: CatalogVersion(1), changed, removed: vec![] };
+        CatalogView::default().apply(&delta).unwrap()
+    }
+
+    #[test]
+    fn privileges_come_from_everybody_groups_and_ownership() {
+        let view = view(vec![role(1, &[2], true), role(2, &[3], true), role(3, &[], true), role(4, &[2], false)]);
+        let grant = |grantee, privileges| Grant { grantee: RoleId(grantee), privileges, grantable: Privileges::NONE };
+        let grants = vec![grant(0, Privileges::SELECT), grant(3, Privileges::INSERT)];
+        let access = Access { object: 20_000, owner: RoleId(2), grants };
+        let held = |name: &str| Actor::find(&view, name).unwrap().privileges(&access, ObjectClass::Relation).0;
+        assert_eq!(held("r1"), ObjectClass::Relation.all(), "a member of the owner");
+        assert_eq!(held("r3"), Privileges::SELECT.with(Privileges::INSERT));
+        assert_eq!(held("r4"), Privileges::SELECT, "a member that does not inherit");
+        assert!(Actor::find(&view, "r4").unwrap().is_member(RoleId(3)));
+        assert_eq!(held("meridian"), ObjectClass::Relation.all());
+    }
+}

@@ -630,6 +630,7 @@ mod tests {
 
     use super::*;
     use crate::sql::statement::InsertSource;
+    use crate::sql::syntax::parse_expression;
 
     fn one(sql: &str) -> Statement {
         parse(sql).unwrap().remove(0)
