@@ -157,11 +157,12 @@ async fn a_table_whose_creation_got_no_answer_is_not_said_to_be_surely_missing()
     cluster.wait_voters(3);
     let leader = cluster.leader();
     let sql = cluster.access[leader].connect().await;
-    assert_eq!(sql.one("SELECT 1").await, "1");
+    // Only the commit can have an unknown outcome: the steps before it are private to the transaction.
+    sql.run("BEGIN; CREATE TABLE t (v int)").await;
     let followers: Vec<usize> = (0..3).filter(|position| *position != leader).collect();
     // The leader takes the proposal into its log, where it may yet win.
     followers.iter().for_each(|follower| cluster.access[*follower].signal(libc::SIGSTOP));
-    let (state, message) = sql.fail("CREATE TABLE t (v int)").await;
+    let (state, message) = sql.fail("COMMIT").await;
     followers.iter().for_each(|follower| cluster.access[*follower].signal(libc::SIGCONT));
     assert_eq!(state, "08007", "{message}");
     cluster.wait_ready();
