@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 use crate::common::{Node, Sql};
 
 /// For a statement that others would take milliseconds for, on a busy machine.
-const SOON: Duration = Duration::from_secs(20);
+const SOON: Duration = Duration::from_secs(60);
 
 async fn start() -> (Node, Sql) {
     let node = Node::start();

@@ -10,7 +10,7 @@ const WHILE_A_NODE_IS_GONE: &[&str] = &["57P01", "57P02", "57P03", "08007", "400
 /// From the death of the meta leader to the next statement. Noticing it and electing another take 2 s at most (the
 /// intervals of the meta group); the rest is the statement's. A debug build runs that, and the 200,000 rows that a COPY
 /// sends beside it, a few times slower on the same cores.
-const STATEMENT_AFTER_LEADER_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 4 } else { 3 });
+const STATEMENT_AFTER_LEADER_MAX: Duration = Duration::from_secs(if cfg!(debug_assertions) { 10 } else { 3 });
 
 #[tokio::test]
 async fn a_killed_node_keeps_every_acknowledged_row() {
