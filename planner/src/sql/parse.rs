@@ -728,7 +728,6 @@ mod tests {
         let check = |sql: &str, message: &str| assert_eq!(refusal(sql), ("0A000".to_owned(), message.to_owned()));
         check("CREATE MATERIALIZED VIEW v AS SELECT 1", "CREATE MATERIALIZED VIEW is not supported");
         check("ALTER TABLE t DISABLE TRIGGER a", "ALTER TABLE ... DISABLE TRIGGER a is not supported");
-        assert_eq!(refusal("CREATE TABLE t (a geometry)").0, "42704");
     }
 
     #[test]

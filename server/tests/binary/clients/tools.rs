@@ -19,6 +19,7 @@ fn printed(command: Command) -> String {
 fn tool(name: &str, port: u16, arguments: &[&str]) -> String {
     let mut command = Command::new(format!("/usr/lib/postgresql/15/bin/{name}"));
     command.args(["-h", "127.0.0.1", "-p", &port.to_string(), "-U", "meridian"]).args(arguments);
+    command.env("PGDATABASE", "meridian");
     printed(command)
 }
 
