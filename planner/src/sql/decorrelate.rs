@@ -26,7 +26,7 @@ use self::outer_rows::{Names, OuterRows};
 use self::plain::{Conditions, is_left_to_datafusion, is_plain};
 use self::push::{Domain, named};
 use self::results::Results;
-use self::scope::{OuterColumn, has_subquery, outer_columns, subquery_of};
+use self::scope::{OuterColumn, as_outer, has_subquery, outer_columns, subquery_of};
 
 /// Runs after all other analyzer rules, so that the types of its joins are final.
 #[derive(Debug)]
@@ -204,6 +204,11 @@ impl Walk {
         if join.join_type == JoinType::Inner {
             let joined = rejoined(left, right, join.on, None, JoinType::Inner)?;
             return self.node(LogicalPlan::Filter(Filter::try_new(condition, Arc::new(joined))?));
+        }
+        if join.join_type == JoinType::Left && !outer_columns(&right)?.is_empty() {
+            // A LATERAL side sees the left row, so it can check the condition itself.
+            let right = filtered(right, vec![as_outer(condition, left.schema())?])?;
+            return self.node(rejoined(left, right, join.on, None, JoinType::Left)?);
         }
         let (mut of_left, mut of_right, mut names_both) = (Vec::new(), Vec::new(), false);
         let lifted = condition.clone().transform_down(|expr| {

@@ -6,8 +6,11 @@ use std::sync::Arc;
 use datafusion::common::config::ConfigOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{JoinType, NullEquality, Result};
+use datafusion::functions::math::expr_fn::random;
 use datafusion::functions_window::row_number::row_number;
-use datafusion::logical_expr::{Distinct, Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder, ident};
+use datafusion::logical_expr::{
+    Case, Distinct, Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder, ident, lit,
+};
 use datafusion::optimizer::AnalyzerRule;
 
 /// Runs when the keys of joins are final, and before subqueries become joins.
@@ -46,14 +49,19 @@ fn by_occurrence(mut join: Join) -> Result<LogicalPlan> {
 }
 
 fn numbered(rows: Arc<LogicalPlan>, keys: Vec<Expr>, name: &str) -> Result<Arc<LogicalPlan>> {
-    // The keys become columns first: DataFusion fails on partitions by an expression of a constant column.
     let names = (0..keys.len()).map(|place| format!("{name}_{place}"));
     let number = row_number().partition_by(names.clone().map(ident).collect()).build()?.alias(name);
-    let keys = keys.into_iter().zip(names).map(|(key, name)| key.alias(name));
+    let keys = keys.into_iter().zip(names).map(|(key, name)| opaque(key).alias(name));
     let columns = rows.schema().columns().into_iter().map(Expr::Column).chain(keys);
     LogicalPlanBuilder::from(rows).project(columns)?.window([number])?.build().map(Arc::new)
 }
 
+/// The same value in a form that is never known to be constant. DataFusion drops a constant key from the sort below a
+/// window, and may then fail to see that the rows are sorted by it.
+fn opaque(key: Expr) -> Expr {
+    let always = random().lt(lit(2.0));
+    Expr::Case(Case::new(None, vec![(Box::new(always), Box::new(key))], None))
+}
 #[cfg(test)]
 mod tests {
     use datafusion::prelude::SessionContext;

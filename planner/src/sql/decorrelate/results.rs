@@ -1,9 +1,7 @@
 //! Joins the results of subqueries to their outer rows.
 
-use std::sync::Arc;
-
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Column, ExprSchema, JoinType, Result, ScalarValue};
+use datafusion::common::{Column, JoinType, Result, ScalarValue};
 use datafusion::functions_aggregate::bool_and_or::bool_or;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier, in_subquery_tuple_values};
 use datafusion::logical_expr::utils::conjunction;
@@ -14,6 +12,7 @@ use datafusion::logical_expr::{
 use super::outer_rows::OuterRows;
 use super::plain::is_left_to_datafusion;
 use super::push::Domain;
+use super::scope::as_outer;
 
 pub(super) struct Results<'a> {
     rows: &'a OuterRows<'a>,
@@ -103,24 +102,11 @@ impl<'a> Results<'a> {
         };
         let columns = subquery.schema().iter().map(|field| Expr::Column(Column::from(field)));
         let compared = values.into_iter().zip(columns).map(|(value, column)| {
-            let value = self.outside(value)?;
+            let value = as_outer(value, self.rows.scan().schema())?;
             Ok(Expr::BinaryExpr(BinaryExpr::new(Box::new(value), op, Box::new(column))))
         });
         let compared = compared.collect::<Result<Vec<_>>>()?;
         Ok(conjunction(compared).unwrap_or_else(|| lit(true)))
-    }
-
-    /// Rewrites an expression of the outer row for use within a subquery.
-    fn outside(&self, expr: Expr) -> Result<Expr> {
-        let schema = Arc::clone(self.rows.scan().schema());
-        let outer = expr.transform_up(|expr| match expr {
-            Expr::Column(column) => {
-                let field = Arc::clone(schema.field_from_column(&column)?);
-                Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
-            }
-            expr => Ok(Transformed::no(expr)),
-        });
-        outer.data()
     }
 
     /// Joins a subquery that returns at most one row for each outer row. Returns the columns that have its values.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
-use datafusion::common::{Column, DFSchema, Result};
+use datafusion::common::{Column, DFSchema, ExprSchema, Result};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
@@ -36,6 +36,18 @@ pub(super) fn subquery_of(expr: &Expr) -> Option<&Subquery> {
 pub(super) fn has_subquery(expr: &Expr) -> bool {
     // The closure never fails.
     expr.exists(|expr| Ok(subquery_of(expr).is_some())).unwrap_or(false)
+}
+
+/// Rewrites an expression for use within a subquery: the columns of `schema` become outer columns.
+pub(super) fn as_outer(expr: Expr, schema: &DFSchema) -> Result<Expr> {
+    let outer = expr.transform_up(|expr| match expr {
+        Expr::Column(column) if schema.has_column(&column) => {
+            let field = Arc::clone(schema.field_from_column(&column)?);
+            Ok(Transformed::yes(Expr::OuterReferenceColumn(field, column)))
+        }
+        expr => Ok(Transformed::no(expr)),
+    });
+    outer.data()
 }
 
 #[derive(Default)]

@@ -14,6 +14,7 @@ WITH d AS (SELECT k FROM a GROUP BY k) SELECT d.k, v, count(*) FROM d, m GROUP B
 -- Set operations that count equal rows
 SELECT f FROM m EXCEPT ALL SELECT 0.5::float8;
 SELECT k FROM e INTERSECT ALL SELECT 4;
+SELECT DISTINCT 1, interval '31 days', v FROM b EXCEPT ALL SELECT 1, interval '1 day', id FROM a;
 SELECT n, j, i, r FROM e EXCEPT ALL SELECT DISTINCT n, j, i, r FROM e;
 SELECT k, (SELECT count(*) FROM (SELECT k FROM e EXCEPT ALL SELECT a.k) q) FROM a;
 
@@ -34,6 +35,7 @@ SELECT k FROM a WHERE k IN (SELECT w FROM c WHERE 1 NOT IN (SELECT max(k) FROM m
 SELECT k FROM a WHERE k IN (SELECT DISTINCT x FROM c, (SELECT max(k) AS x FROM m) q);
 
 -- Forms
+SELECT a.k, x FROM a LEFT JOIN LATERAL (SELECT a.k + v AS x FROM b) q ON a.v < ANY (SELECT w FROM c WHERE c.k = q.x);
 SELECT k ISNULL, k + v NOTNULL FROM a;
 SELECT (k, v) IS NULL, (k, v) IS NOT NULL, (k, v) IS DISTINCT FROM (1, NULL) FROM a;
 SELECT k, x FROM a FULL JOIN m USING (k) CROSS JOIN LATERAL (SELECT a.n + f AS x FROM b) q;
