@@ -1,17 +1,9 @@
 //! The identity of a data folder. The file `identity` names the cluster and the node that it belongs to, and counts the
 //! node's starts. The file `lock` is locked while a process uses the folder.
 //!
-//! `identity` is one record of `meridian_proto::frame`, replaced as a whole:
+//! `identity` is one record of `meridian_proto::frame`, replaced as a whole.
 //!
-//! ```text
-//! offset  size  field
-//!      0    16  frame header, record type 1
-//!     16     4  format version of the folder, little endian as all that follows
-//!     20    16  cluster id
-//!     36     8  node id
-//!     44     8  incarnation
-//!     52     2  shards
-//! ```
+//! Layout: "Identity of a data folder" in `docs/format/shard.md`.
 
 use std::fs::{self, File, OpenOptions, TryLockError};
 use std::io::{self, ErrorKind, Write};

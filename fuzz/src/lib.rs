@@ -33,7 +33,7 @@ unsafe impl GlobalAlloc for Counting {
     }
 }
 
-/// What decoding pages has taken so far is within what is stated.
+/// Checks that the memory of page decoding has stayed within its stated bound.
 pub fn check_bound() {
     let (most, largest) = (MOST.load(Ordering::Relaxed), LARGEST.load(Ordering::Relaxed));
     assert!(largest <= DECODED_BYTES_MAX + PADDING_BYTES, "one allocation of {largest} bytes");

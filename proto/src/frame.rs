@@ -1,14 +1,6 @@
 //! The record frame of all logs (WAL, Raft log): length, type, checksum, payload.
 //!
-//! ```text
-//! offset  size  field
-//!      0     4  payload length in bytes, little endian
-//!      4     1  record type, 1..=255; 0 never occurs, so zero-filled space is not a record
-//!      5     3  zero
-//!      8     4  CRC-32C of the payload
-//!     12     4  CRC-32C of bytes 0..12, so that a length is trusted before it is followed
-//!     16     n  payload
-//! ```
+//! Layout: "Record frame" in `docs/format/shard.md`.
 
 /// Bytes before a payload.
 pub const FRAME_HEADER_BYTES: usize = 16;

@@ -1,6 +1,7 @@
-//! How a node reaches the others. Modules in order: files that are read again, certificates and their subjects,
-//! channels, the meta group's client, the catalog view and its watch, the data path's calls, calls within the process,
-//! seals, maintenance of whole chunks, the coordinator's core and its runner.
+//! How a node reaches the others: channels and their certificates, the meta group's client, the catalog view, the
+//! calls of the data path, and the transaction coordinator.
+//!
+//! Modules in order; each uses only those above it.
 
 pub mod reloaded;
 

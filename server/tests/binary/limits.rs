@@ -34,7 +34,7 @@ const FIXED_BYTES: u64 = 64 * MIB;
 /// What a connection may hold without asking: buffers, a plan, an INSERT; of a COPY, blocks and batches in each stage.
 const CONNECTION_BYTES: u64 = MIB / 4;
 const COPY_BYTES: u64 = 12 * MIB;
-/// What a longer load may add while caches fill, within their budgets, and as allocators do: far less than it writes.
+/// Memory that a longer load may add while its caches fill. It is far less than the load writes.
 const GROWTH_BYTES: u64 = 64 * MIB;
 
 /// More than the shard lets wait for memory at once.

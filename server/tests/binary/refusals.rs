@@ -1,4 +1,4 @@
-//! What is refused, by its SQLSTATE, and that a refusal to one client is nobody else's trouble.
+//! Refused statements and their SQLSTATEs. A refusal affects no other client.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;

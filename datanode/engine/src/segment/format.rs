@@ -1,32 +1,7 @@
 //! The frame of a segment file: the header block at its start and the trailer at its end. Their outermost fields keep
 //! their places in every later version, so that an old release can report the version of a newer file.
 //!
-//! ```text
-//! header block, file offset 0, 4096 bytes
-//! offset  size  field
-//!      0     8  "MRDNSEGM"
-//!      8     4  format version
-//!     12     4  zero
-//!     16    16  cluster id
-//!     32     8  chunk id
-//!     40     8  segment id
-//!     48     4  table id
-//!     52     4  schema version
-//!     56     4  zero
-//!     60     4  CRC-32C of bytes 0..60
-//!     64  4032  zero
-//!
-//! trailer, the last 32 bytes of the file
-//! offset  size  field
-//!      0     8  file offset of the footer
-//!      8     4  footer bytes
-//!     12     4  checksum of the footer
-//!     16     4  format version
-//!     20     4  checksum of bytes 0..20
-//!     24     8  "MRDNSEGE"
-//!
-//! A checksum of footer and trailer is that of a page: it covers (chunk, segment, file offset) first.
-//! ```
+//! Layout: "Header block" and "Trailer" in `docs/format/segment.md`.
 
 use std::path::Path;
 

@@ -1,19 +1,7 @@
 //! The frame of a page: one column of one row group. Its null mask and its values are each compressed with zstd where
 //! that saves enough. Its checksum also covers the place where the page belongs.
 //!
-//! ```text
-//! offset  size  field
-//!      0     1  encoding of the values
-//!      1     1  flags: 1 a null mask is there, 2 the mask is zstd, 4 the values are zstd
-//!      2     2  zero
-//!      4     4  rows
-//!      8     4  mask bytes m as stored
-//!     12     4  value bytes v as stored
-//!     16     4  value bytes before zstd
-//!     20     m  null mask, one bit per row, 1 = not NULL
-//!   20+m     v  values
-//! 20+m+v     4  CRC-32C of (chunk, segment, file offset: 8 bytes each) and of all before; not in a page within a page
-//! ```
+//! Layout: "Pages" in `docs/format/segment.md`.
 
 use std::borrow::Cow;
 

@@ -1,16 +1,8 @@
 //! A batch: the records of one group commit, written at once, all or nothing. A batch begins at a block and is padded
 //! with zeros to the next one. So no block is ever written twice, and a torn write cannot reach acknowledged records.
-//! Each record is a frame of `proto`, aligned to 64 bytes, whose payload begins with the record's place:
+//! Each record is a frame of `proto`, aligned to 64 bytes, whose payload begins with the record's place.
 //!
-//! ```text
-//! offset  size  field (little endian)
-//!      0     8  sequence of the file: a record of the file's previous life has a lower one
-//!      8     4  position of the record in the file
-//!     12     4  position of the batch
-//!     16     4  bytes of the batch, without the padding at its end
-//!     20     4  zero
-//!     24     -  the record
-//! ```
+//! Layout: "Batch" in `docs/format/shard.md`.
 
 use bytes::Bytes;
 use meridian_proto::frame::{self, FRAME_HEADER_BYTES};

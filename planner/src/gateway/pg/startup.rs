@@ -207,7 +207,7 @@ fn enter(
     }
     debug!(%peer, user = startup.user, database = startup.database, "client comes in");
     let Startup { version, user, database, settings, unknown } = startup;
-    // What the client asks for wins over what its role begins with.
+    // The client's settings override the defaults of its role.
     let settings = role.settings.iter().cloned().chain(settings).collect();
     let mut session = Session::new(Arc::clone(&door.context), user, database, settings)?;
     if !role.is_superuser {

@@ -2,17 +2,7 @@
 //! smaller, bit-packed at the cheapest width. The few values that need more bits are stored separately (PFOR, ICDE
 //! 2006), so that the jump between two series does not widen its block.
 //!
-//! ```text
-//! offset  size      field, once per block of 1024 rows
-//!      0     1      width in bits, 0..=64; bit 7: deltas
-//!      1     1      1: fewer than 1024 rows, and their bits are tight; 0: 1024 rows
-//!      2     2      number of exceptions e, 0..=1024
-//!      4     8      base, added to every offset or delta
-//!     12     8      deltas only: the block's first value
-//!   12|20  128*w    packed offsets or deltas; the first delta is zero
-//!     ..   2*e      row of each exception within the block, ascending
-//!     ..   8*e      its whole offset or delta
-//! ```
+//! Layout: "Packed" in `docs/format/segment.md`.
 
 use std::cell::RefCell;
 use std::ops::Range;
