@@ -14,7 +14,7 @@ use arrow::datatypes::{
 };
 use arrow::util::display::FormatOptions;
 use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
-use datafusion::common::{DataFusionError, Result, exec_err, internal_err, plan_err};
+use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::expressions::{CastExpr, Column, Literal};
@@ -26,6 +26,7 @@ use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, PlanProperties, ReplaceChildrenOptions};
 use datafusion::scalar::ScalarValue;
 use futures::{StreamExt, stream};
+use meridian_hyperfunctions::failures::refusal;
 use meridian_proto::time::BUCKET_ORIGIN_US;
 
 use crate::bound::{self, Bound, exact_bound_of};
@@ -511,7 +512,7 @@ fn scaled(sums: &ArrayRef, more: i8, data_type: &DataType) -> Result<ArrayRef> {
     let factor = 10_i128.checked_pow(more.unsigned_abs().into());
     let scaled = |sum: i128| match factor.and_then(|factor| sum.checked_mul(factor)) {
         Some(scaled) => Ok(scaled),
-        None => exec_err!("numeric field overflow"),
+        None => Err(overflow()),
     };
     let sums = sums.as_primitive::<Decimal128Type>().try_unary::<_, Decimal128Type, DataFusionError>(scaled)?;
     Ok(Arc::new(sums.with_data_type(data_type.clone())))
@@ -519,7 +520,6 @@ fn scaled(sums: &ArrayRef, more: i8, data_type: &DataType) -> Result<ArrayRef> {
 
 /// Converts sums of numerics to the states of sums and averages. `held`: the scale of the sums.
 fn narrowed(sums: &ArrayRef, held: i8, wanted: &DataType) -> Result<ArrayRef> {
-    let overflow = || DataFusionError::Execution("numeric field overflow".to_owned());
     let (DataType::Decimal128(_, scale) | DataType::Decimal256(_, scale)) = wanted else {
         return internal_err!("sums of numerics as {wanted}");
     };
@@ -597,4 +597,8 @@ impl ExecutionPlan for BucketAggregateExec {
         };
         Ok(Box::pin(RecordBatchStreamAdapter::new(schema, rest.chain(last))))
     }
+}
+
+fn overflow() -> DataFusionError {
+    refusal("22003", "numeric field overflow")
 }

@@ -87,7 +87,7 @@ impl AggregateUDFImpl for EndValue {
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
         let (value_type, time_type) = argument_types(&args)?;
         if args.is_distinct {
-            return plan_err!("DISTINCT is not supported for {}", self.name());
+            return Err(refusal("0A000", format!("DISTINCT is not supported for {}", self.name())));
         }
         Ok(Box::new(EndAccumulator {
             end: self.end,
