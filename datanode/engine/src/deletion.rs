@@ -14,6 +14,9 @@ use meridian_proto::{ColumnId, CommandId, TransactionId, Ts};
 
 use crate::visibility::{Outcome, View};
 
+/// Number of deletions that are matched with a batch row by row. Sorting its hashes costs about as much.
+const PASSES_MAX: usize = 8;
+
 /// The rows that a deletion names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeletedRows {
@@ -106,6 +109,13 @@ impl Deletion {
         }
     }
 
+    /// Whether the statement saw an earlier deletion. Every reader that sees this one then sees that one, too.
+    #[must_use]
+    pub fn follows(&self, earlier: &Self) -> bool {
+        let is_own = earlier.transaction == self.transaction && earlier.command <= self.command;
+        !earlier.is_undone.get() && (is_own || earlier.commit().is_some_and(|commit| commit <= self.snapshot))
+    }
+
     /// R20: whether this deletion conflicts with a deletion of `rows` by another transaction that does not see it.
     #[must_use]
     pub fn conflicts(&self, transaction: TransactionId, snapshot: Ts, rows: &DeletedRows) -> bool {
@@ -119,7 +129,10 @@ pub struct Candidates<'a> {
     columns: Vec<(ColumnId, &'a ArrayRef)>,
     rows: usize,
     times: Option<Int64Array>,
-    hashes: Option<Vec<u128>>,
+    hashes: Vec<u128>,
+    /// Hashes with their rows, sorted. Empty until [`PASSES_MAX`] deletions were matched.
+    sorted: Vec<(u128, u32)>,
+    passes: usize,
 }
 
 impl<'a> Candidates<'a> {
@@ -128,32 +141,55 @@ impl<'a> Candidates<'a> {
         let columns: Vec<_> = schema.columns.iter().map(|column| column.id).zip(batch.columns()).collect();
         let times =
             columns.iter().find(|(id, _)| Some(*id) == time).map(|(_, column)| numbers_of_times(column)).transpose()?;
-        Ok(Self { columns, rows: batch.num_rows(), times, hashes: None })
+        Ok(Self { columns, rows: batch.num_rows(), times, hashes: Vec::new(), sorted: Vec::new(), passes: 0 })
     }
 
     /// The rows that the deletion names and its statement saw.
     pub fn hits(&mut self, deletion: &Deletion, origin: impl Fn(usize) -> Origin) -> Result<Vec<u32>, ArrowError> {
-        let rows = &deletion.rows;
-        let is_then = |row: &usize| match (rows.time, &self.times) {
-            (Some((min, max)), Some(times)) => times.is_valid(*row) && (min..=max).contains(&times.value(*row)),
+        let (rows, times) = (&deletion.rows, self.times.clone());
+        let is_then = |row: usize| match (rows.time, &times) {
+            (Some((min, max)), Some(times)) => times.is_valid(row) && (min..=max).contains(&times.value(row)),
             _ => true,
         };
-        let mut hits: Vec<u32> =
-            (0..self.rows).filter(is_then).filter(|row| deletion.saw(origin(*row))).map(|row| row as u32).collect();
+        let was_seen = |row: &u32| is_then(*row as usize) && deletion.saw(origin(*row as usize));
+        self.passes += 1;
+        if let Some(wanted) = rows.hashes.as_ref().filter(|wanted| self.passes > PASSES_MAX && wanted.len() < self.rows)
+        {
+            return Ok(self.with_hashes(wanted)?.into_iter().filter(was_seen).collect());
+        }
+        let mut hits: Vec<u32> = (0..self.rows as u32).filter(was_seen).collect();
         if let Some(wanted) = rows.hashes.as_ref().filter(|_| !hits.is_empty()) {
-            let hashes = match self.hashes.take() {
-                Some(hashes) => hashes,
-                None => row_hashes(self.columns.iter().copied(), self.rows)
-                    .map_err(|error| ArrowError::ComputeError(error.to_string()))?,
-            };
+            let hashes = self.hashes()?;
             hits.retain(|row| wanted.binary_search(&hashes[*row as usize]).is_ok());
-            self.hashes = Some(hashes);
         }
         Ok(hits)
     }
+
+    pub fn hashes(&mut self) -> Result<&[u128], ArrowError> {
+        if self.hashes.is_empty() {
+            self.hashes = row_hashes(self.columns.iter().copied(), self.rows)
+                .map_err(|error| ArrowError::ComputeError(error.to_string()))?;
+        }
+        Ok(&self.hashes)
+    }
+
+    /// The rows that have one of these sorted hashes, in order.
+    fn with_hashes(&mut self, wanted: &[u128]) -> Result<Vec<u32>, ArrowError> {
+        if self.sorted.is_empty() {
+            self.sorted = self.hashes()?.iter().copied().zip(0..).collect();
+            self.sorted.sort_unstable();
+        }
+        let mut rows = Vec::new();
+        for equal in wanted.chunk_by(|hash, next| hash == next) {
+            let from = &self.sorted[self.sorted.partition_point(|(hash, _)| *hash < equal[0])..];
+            rows.extend(from.iter().take_while(|(hash, _)| *hash == equal[0]).map(|(_, row)| *row));
+        }
+        rows.sort_unstable();
+        Ok(rows)
+    }
 }
 
-/// The deletions that a reader sees, to filter rows in memory.
+/// Deletions that remove rows from memory for good.
 pub struct Deletions<'a> {
     pub seen: Vec<Rc<Deletion>>,
     pub schema: &'a TableSchema,

@@ -2,8 +2,10 @@
 //! append takes constant time; a flush sorts them. Only acknowledged rows are here, so that a reader never sees rows
 //! that a crash or a failover can take away.
 
+mod findings;
 pub mod sort;
 
+use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
 
@@ -14,6 +16,8 @@ use arrow::error::ArrowError;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{CommandId, TransactionId, Ts};
 
+use self::findings::Findings;
+pub use self::findings::Reading;
 use crate::deletion::{Deletions, Origin};
 use crate::visibility::{Outcome, View};
 
@@ -36,6 +40,7 @@ pub struct CommittedRows {
     pub batch: RecordBatch,
     pub commits: Commits,
     bytes: usize,
+    findings: RefCell<Findings>,
 }
 
 #[derive(Clone, Debug)]
@@ -43,6 +48,7 @@ pub struct StagedRows {
     pub batch: RecordBatch,
     pub command: CommandId,
     bytes: usize,
+    findings: RefCell<Findings>,
 }
 
 /// The rows themselves, in order of arrival.
@@ -81,7 +87,7 @@ impl Memtable {
     /// Adds committed rows that take `bytes` of memory.
     pub fn insert(&mut self, batch: RecordBatch, commit: Ts, bytes: usize) -> Result<(), ArrowError> {
         self.count(&batch, bytes);
-        self.push(CommittedRows { batch, commits: Commits::All(commit), bytes });
+        self.push(CommittedRows { batch, commits: Commits::All(commit), bytes, findings: RefCell::default() });
         if self.small_tail >= SMALL_BATCHES_MAX {
             self.merge_small_tail()?;
         }
@@ -99,7 +105,7 @@ impl Memtable {
         self.count(&batch, bytes);
         self.staged_bytes += bytes;
         let stage = self.contents.stages.entry(transaction).or_default();
-        stage.push(StagedRows { batch, command, bytes });
+        stage.push(StagedRows { batch, command, bytes, findings: RefCell::default() });
         let saved = merge_small_stage(stage)?;
         self.staged_bytes -= saved;
         self.bytes -= saved;
@@ -111,13 +117,13 @@ impl Memtable {
     pub fn commit(&mut self, transaction: TransactionId, commit: Ts, own: &Deletions<'_>) -> Result<(), ArrowError> {
         for staged in self.contents.stages.remove(&transaction).unwrap_or_default() {
             self.staged_bytes -= staged.bytes;
-            let StagedRows { mut batch, command, bytes } = staged;
+            let StagedRows { mut batch, command, bytes, .. } = staged;
             if let Some(left) = own.left(&batch, |_| Origin::Stage(transaction, command, None))? {
                 let before = batch.num_rows();
                 batch = filter_record_batch(&batch, &BooleanArray::new(left, None))?;
                 self.rows -= (before - batch.num_rows()) as u64;
             }
-            self.push(CommittedRows { batch, commits: Commits::All(commit), bytes });
+            self.push(CommittedRows { batch, commits: Commits::All(commit), bytes, findings: RefCell::default() });
             if self.small_tail >= SMALL_BATCHES_MAX {
                 self.merge_small_tail()?;
             }
@@ -227,7 +233,7 @@ impl Memtable {
         committed.truncate(committed.len() - self.small_tail);
         self.bytes -= before - bytes;
         self.small_tail = 0;
-        self.push(CommittedRows { batch, commits: Commits::Each(commits), bytes });
+        self.push(CommittedRows { batch, commits: Commits::Each(commits), bytes, findings: RefCell::default() });
         Ok(())
     }
 }
@@ -244,7 +250,7 @@ fn merge_small_stage(stage: &mut Vec<StagedRows>) -> Result<usize, ArrowError> {
     let batch = concat_batches(&tail[0].batch.schema(), tail.iter().map(|rows| &rows.batch))?;
     let before: usize = tail.iter().map(|rows| rows.bytes).sum();
     let bytes = batch.get_array_memory_size().min(before);
-    stage.push(StagedRows { batch, command, bytes });
+    stage.push(StagedRows { batch, command, bytes, findings: RefCell::default() });
     Ok(before - bytes)
 }
 
@@ -314,21 +320,23 @@ enum Seen {
 }
 
 impl Contents {
-    /// The visible rows, projected to `columns`, in order of arrival. `outcome` tells what is known of a staged
+    /// The visible rows, projected, in order of arrival. `outcome` tells what is known of a staged
     /// transaction.
     pub fn visible(
         &self,
-        view: &View,
-        columns: &[usize],
-        deletions: &Deletions<'_>,
+        reading: &Reading<'_>,
         outcome: impl Fn(TransactionId) -> Outcome,
     ) -> Result<Vec<RecordBatch>, ArrowError> {
+        let Reading { view, columns, bounds, .. } = *reading;
         let mut visible = Vec::new();
         let mut add = |batch: &RecordBatch, seen: Option<BooleanBuffer>, left: Option<BooleanBuffer>| {
             let rows = match (seen, left) {
                 (Some(seen), Some(left)) => Some(&seen & &left),
                 (seen, left) => seen.or(left),
             };
+            if rows.as_ref().is_some_and(|rows| rows.count_set_bits() == 0) {
+                return Ok(());
+            }
             let projected = project(batch, columns)?;
             visible.push(match rows {
                 Some(rows) => filter_record_batch(&projected, &BooleanArray::new(rows, None))?,
@@ -337,12 +345,16 @@ impl Contents {
             Ok::<_, ArrowError>(())
         };
         for rows in &self.committed {
+            let mut findings = rows.findings.borrow_mut();
+            if !findings.may_match(&rows.batch, bounds) {
+                continue;
+            }
             let seen = match rows.seen(view) {
                 Seen::All => None,
                 Seen::None => continue,
                 Seen::Some(mask) => Some(mask),
             };
-            let left = deletions.left(&rows.batch, |row| Origin::Committed(rows.commits.get(row)))?;
+            let left = findings.left(&rows.batch, reading, |row| Origin::Committed(rows.commits.get(row)))?;
             add(&rows.batch, seen, left)?;
         }
         for (transaction, stage) in &self.stages {
@@ -353,8 +365,10 @@ impl Contents {
             };
             for staged in stage.iter().filter(|staged| view.sees_stage(*transaction, staged.command, outcome)) {
                 let origin = Origin::Stage(*transaction, staged.command, commit);
-                let left = deletions.left(&staged.batch, |_| origin)?;
-                add(&staged.batch, None, left)?;
+                let mut findings = staged.findings.borrow_mut();
+                if findings.may_match(&staged.batch, bounds) {
+                    add(&staged.batch, None, findings.left(&staged.batch, reading, |_| origin)?)?;
+                }
             }
         }
         Ok(visible)
@@ -368,9 +382,11 @@ impl Contents {
     fn convert(&mut self, from: &TableSchema, to: &TableSchema) -> Result<(), ArrowError> {
         for rows in &mut self.committed {
             rows.batch = to_schema(&rows.batch, from, to)?;
+            rows.findings.take();
         }
         for staged in self.stages.values_mut().flatten() {
             staged.batch = to_schema(&staged.batch, from, to)?;
+            staged.findings.take();
         }
         Ok(())
     }

@@ -94,7 +94,8 @@ fn many_rows_are_sorted_as_a_plain_sort_would() {
 }
 
 fn seen(memtable: &Memtable, view: &View) -> Vec<i64> {
-    let batches = memtable.contents().visible(view, &[2], &none(&schema()), |_| Outcome::Undecided).unwrap();
+    let reading = super::Reading { view, columns: &[2], bounds: &[], deletions: &[], schema: &schema(), time: None };
+    let batches = memtable.contents().visible(&reading, |_| Outcome::Undecided).unwrap();
     batches.iter().flat_map(|batch| values(batch, 0)).collect()
 }
 

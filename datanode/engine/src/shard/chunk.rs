@@ -8,7 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Instant;
 
+use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
+use arrow::error::ArrowError;
 use futures::lock::Mutex;
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId, TableId, Ts};
@@ -19,16 +21,16 @@ use super::lifecycle::{ChunkLife, Removal};
 use super::live_segment::{Leftovers, LiveSegment};
 use super::options::ShardOptions;
 use super::pending::{LogPins, Pending};
-use crate::deletion::{Deletion, Deletions};
+use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::layout;
 use crate::manifest::{CompressionV2, ManifestV3};
-use crate::memtable::{Frozen, Memtable};
+use crate::memtable::{Frozen, Memtable, Reading};
 use crate::pace::executor;
 use crate::record::SpecBody;
 use crate::replica::{Replica, ReplicaState};
-use crate::scan::SortKey;
-use crate::visibility::View;
+use crate::scan::{Bound, SortKey};
+use crate::visibility::{Outcome, View};
 use crate::wal::WalPosition;
 
 pub struct Chunk<D: Disk> {
@@ -211,10 +213,19 @@ impl<D: Disk> ChunkState<D> {
         ChunkDeletions { all: self.replica.state().deletions.as_slice().into(), time: self.sort.time }
     }
 
-    /// The deletions that a reader sees, to filter rows in memory.
-    pub fn seen_deletions<'a>(&'a self, view: &View) -> Deletions<'a> {
-        let seen = self.deletions().filter(|deletion| deletion.is_seen(view));
-        Deletions { seen: seen.cloned().collect(), schema: &self.schema, time: self.sort.time }
+    /// The rows in memory that a reader sees, in order of arrival. Batches outside of `bounds` may be left out.
+    pub fn visible_in_memory(
+        &self,
+        view: &View,
+        columns: &[usize],
+        bounds: &[Bound],
+    ) -> Result<Vec<RecordBatch>, ArrowError> {
+        let deletions = &self.replica.state().deletions;
+        let reading = Reading { view, columns, bounds, deletions, schema: &self.schema, time: self.sort.time };
+        let frozen = self.frozen.as_ref().map(|frozen| frozen.contents.visible(&reading, |of| frozen.outcome(of)));
+        let mut rows = frozen.transpose()?.unwrap_or_default();
+        rows.extend(self.memtable.contents().visible(&reading, |_| Outcome::Undecided)?);
+        Ok(rows)
     }
 
     /// Whether the chunk has nothing to flush.

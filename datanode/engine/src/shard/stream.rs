@@ -27,7 +27,7 @@ use crate::pace::{self, breathe_reading};
 use crate::scan::{BATCH_ROWS_MAX, Bound, Scan, ScanStatistics};
 use crate::segment::ReadAhead;
 use crate::statistics::Facts;
-use crate::visibility::{Outcome, View};
+use crate::visibility::View;
 
 /// Batches with fewer rows are joined with the next ones.
 const SMALL_ROWS: usize = 256;
@@ -83,14 +83,7 @@ impl<D: Disk> ScanStream<D> {
             columns.iter().map(|column| column.sql_type.field(&column.name, !column.not_null)).collect();
         let (seen, unseen): (Vec<_>, Vec<_>) =
             state.segments.iter().cloned().partition(|segment| segment.may_be_seen(&view));
-        let mut memory = Vec::new();
-        let deleted = state.seen_deletions(&view);
-        if let Some(frozen) = &state.frozen {
-            let visible = frozen.contents.visible(&view, &scan.columns, &deleted, |of| frozen.outcome(of));
-            memory.extend(visible.map_err(rows)?);
-        }
-        let contents = state.memtable.contents();
-        memory.extend(contents.visible(&view, &scan.columns, &deleted, |_| Outcome::Undecided).map_err(rows)?);
+        let mut memory = state.visible_in_memory(&view, &scan.columns, &scan.bounds).map_err(rows)?;
         let deletions = state.chunk_deletions();
         let frozen_rows = state.frozen.as_ref().map_or(0, |frozen| frozen.rows());
         let statistics = ScanStatistics {

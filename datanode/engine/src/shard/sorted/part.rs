@@ -22,7 +22,7 @@ use crate::error::EngineError;
 use crate::leaf::{LeafCache, RowGroupScan, SortedBy, within};
 use crate::scan::{Bound, Scan};
 use crate::segment::SegmentReader;
-use crate::visibility::{Outcome, View};
+use crate::visibility::View;
 
 pub(in crate::shard) struct Part<D: Disk> {
     pub chunk: Rc<Chunk<D>>,
@@ -50,13 +50,7 @@ impl<D: Disk> Part<D> {
         let columns = scan.columns.iter().map(column).collect::<Option<Vec<_>>>();
         let columns = columns.ok_or_else(|| Refusal::Protocol("a scan of a column that is not there".to_owned()))?;
         let all: Vec<usize> = (0..schema.columns.len()).collect();
-        let mut memory = Vec::new();
-        let deleted = state.seen_deletions(&view);
-        if let Some(frozen) = &state.frozen {
-            memory.extend(frozen.contents.visible(&view, &all, &deleted, |of| frozen.outcome(of)).map_err(flaw)?);
-        }
-        let contents = state.memtable.contents();
-        memory.extend(contents.visible(&view, &all, &deleted, |_| Outcome::Undecided).map_err(flaw)?);
+        let memory = state.visible_in_memory(&view, &all, &scan.bounds).map_err(flaw)?;
         let deletions = state.chunk_deletions();
         let rows_in_memory = state.memtable.rows() + state.frozen.as_ref().map_or(0, |frozen| frozen.rows());
         let segments = state.segments.clone();

@@ -1,0 +1,127 @@
+//! Facts about one batch in memory that readers have computed, cached for the next reader. Without them every lookup of
+//! a key would read the whole memtable, and match it with every deletion again.
+
+use std::rc::Rc;
+
+use arrow::array::{ArrayRef, BooleanBufferBuilder, RecordBatch};
+use arrow::buffer::BooleanBuffer;
+use arrow::compute::{max, min};
+use arrow::datatypes::DataType;
+use arrow::error::ArrowError;
+use meridian_proto::row_hash::numbers_of_times;
+use meridian_proto::schema::TableSchema;
+use meridian_proto::{ColumnId, Lsn};
+
+use crate::deletion::{Candidates, Deletion, Origin};
+use crate::scan::{Bound, Value};
+use crate::visibility::View;
+
+/// One read of a chunk's rows in memory.
+pub struct Reading<'a> {
+    pub view: &'a View,
+    pub columns: &'a [usize],
+    /// Ranges of values, for pruning only.
+    pub bounds: &'a [Bound],
+    /// All deletions of the chunk, in the order of its log.
+    pub deletions: &'a [(Lsn, Rc<Deletion>)],
+    pub schema: &'a TableSchema,
+    pub time: Option<ColumnId>,
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct Findings {
+    /// Least and greatest value by the column's position; `None` if the column has no integers or times.
+    ranges: Vec<(usize, Option<(i64, i64)>)>,
+    /// LSN of the last deletion that was matched with the batch.
+    upto: Lsn,
+    hits: Vec<(Rc<Deletion>, Vec<u32>)>,
+    /// For each row, the index of its last entry in `hits`. Empty without hits.
+    last_hit: Vec<u32>,
+    /// The low bits of the rows' hashes, sorted. They rule out most deletions without hashing the rows again.
+    fingerprints: Vec<u32>,
+}
+
+impl Findings {
+    pub fn may_match(&mut self, batch: &RecordBatch, bounds: &[Bound]) -> bool {
+        bounds.iter().all(|bound| {
+            self.range(batch, bound.column).is_none_or(|(least, greatest)| {
+                !matches!(bound.min, Some(Value::Int(min)) if min > greatest)
+                    && !matches!(bound.max, Some(Value::Int(max)) if max < least)
+            })
+        })
+    }
+
+    /// Mask of the rows that are not deleted for this reader; `None`: none is deleted.
+    pub fn left(
+        &mut self,
+        batch: &RecordBatch,
+        reading: &Reading<'_>,
+        origin: impl Fn(usize) -> Origin,
+    ) -> Result<Option<BooleanBuffer>, ArrowError> {
+        if let Some((newest, _)) = reading.deletions.last().filter(|(newest, _)| *newest > self.upto) {
+            self.match_deletions(batch, reading, origin)?;
+            self.upto = *newest;
+        }
+        let mut seen = self.hits.iter().filter(|(deletion, _)| deletion.is_seen(reading.view)).peekable();
+        if seen.peek().is_none() {
+            return Ok(None);
+        }
+        let mut left = BooleanBufferBuilder::new(batch.num_rows());
+        left.append_n(batch.num_rows(), true);
+        seen.flat_map(|(_, rows)| rows).for_each(|row| left.set_bit(*row as usize, false));
+        Ok(Some(left.finish()))
+    }
+
+    fn match_deletions(
+        &mut self,
+        batch: &RecordBatch,
+        reading: &Reading<'_>,
+        origin: impl Fn(usize) -> Origin,
+    ) -> Result<(), ArrowError> {
+        let fresh = &reading.deletions[reading.deletions.partition_point(|(lsn, _)| *lsn <= self.upto)..];
+        let times = reading.time.and_then(|time| self.range(batch, reading.schema.position_of(time)?));
+        let mut candidates = Candidates::try_new(batch, reading.schema, reading.time)?;
+        for (_, deletion) in fresh.iter().filter(|(_, deletion)| deletion.rows.overlaps(times)) {
+            if let Some(wanted) = deletion.rows.hashes.as_ref().filter(|wanted| wanted.len() <= batch.num_rows()) {
+                if self.fingerprints.is_empty() {
+                    self.fingerprints = candidates.hashes()?.iter().map(|hash| *hash as u32).collect();
+                    self.fingerprints.sort_unstable();
+                }
+                if wanted.iter().all(|hash| self.fingerprints.binary_search(&(*hash as u32)).is_err()) {
+                    continue;
+                }
+            }
+            let mut rows = candidates.hits(deletion, &origin)?;
+            rows.retain(|row| !self.was_gone(*row, deletion));
+            if !rows.is_empty() {
+                self.last_hit.resize(batch.num_rows(), u32::MAX);
+                rows.iter().for_each(|row| self.last_hit[*row as usize] = self.hits.len() as u32);
+                self.hits.push((Rc::clone(deletion), rows));
+            }
+        }
+        Ok(())
+    }
+
+    /// Whether the deletion's statement saw the row deleted. A deletion also names all former versions with the same
+    /// values, so the hits of a row that returns to its values would grow quadratically.
+    fn was_gone(&self, row: u32, deletion: &Deletion) -> bool {
+        let earlier = self.last_hit.get(row as usize).and_then(|at| self.hits.get(*at as usize));
+        earlier.is_some_and(|(earlier, _)| deletion.follows(earlier))
+    }
+
+    fn range(&mut self, batch: &RecordBatch, column: usize) -> Option<(i64, i64)> {
+        if let Some((_, range)) = self.ranges.iter().find(|(known, _)| *known == column) {
+            return *range;
+        }
+        let range = range_of(batch.columns().get(column)?);
+        self.ranges.push((column, range));
+        range
+    }
+}
+
+fn range_of(column: &ArrayRef) -> Option<(i64, i64)> {
+    use DataType::{Date32, Int16, Int32, Int64, Timestamp};
+    let is_number = matches!(column.data_type(), Int16 | Int32 | Int64 | Date32 | Timestamp(..));
+    let numbers = is_number.then(|| numbers_of_times(column))?.ok()?;
+    min(&numbers).zip(max(&numbers))
+}
