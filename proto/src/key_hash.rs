@@ -1,16 +1,38 @@
 //! Hashes of keys: XXH3-128 of the values' bytes in an order-preserving form. Values that are equal in SQL have the
 //! same hash. Only running transactions compare these hashes; they are never stored.
 
+use std::hash::{BuildHasherDefault, Hasher};
 use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Float32Array, Float64Array, LargeBinaryArray, StringArray};
-use arrow::datatypes::{DataType, Float32Type, Float64Type};
+use arrow::datatypes::{
+    DataType, Decimal128Type, Float32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit,
+};
 use arrow::error::ArrowError;
 use arrow::row::{RowConverter, SortField};
 use xxhash_rust::xxh3::xxh3_128_with_seed;
 
 use crate::numeric;
+use crate::time::US_PER_DAY;
 use crate::types::SqlType;
+
+/// The hasher for sets and maps of hashes, which need not be hashed again.
+pub type Prehashed = BuildHasherDefault<LowBits>;
+
+#[derive(Default)]
+pub struct LowBits(u64);
+
+impl Hasher for LowBits {
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0
+    }
+
+    #[inline]
+    fn write(&mut self, bytes: &[u8]) {
+        self.0 = bytes.first_chunk().map_or(0, |low| u64::from_le_bytes(*low));
+    }
+}
 
 /// The hash of each row's key. `None` if a part of the key is NULL and `nulls_equal` is not set. Each constraint has
 /// its own `seed`, and its columns always have the same types.
@@ -43,6 +65,13 @@ fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
         (DataType::Utf8, SqlType::Char(_)) => {
             let texts = values.as_string::<i32>().iter();
             Arc::new(texts.map(|text| text.map(|text| text.trim_end_matches(' '))).collect::<StringArray>())
+        }
+        (DataType::Interval(IntervalUnit::MonthDayNano), _) => {
+            let length_us = |of: IntervalMonthDayNano| {
+                (i128::from(of.months) * 30 + i128::from(of.days)) * i128::from(US_PER_DAY)
+                    + i128::from(of.nanoseconds / 1000)
+            };
+            Arc::new(values.as_primitive::<IntervalMonthDayNanoType>().unary::<_, Decimal128Type>(length_us))
         }
         (DataType::LargeBinary, _) => {
             let keys = values.as_binary::<i64>().iter().map(|value| value.map(numeric::key));

@@ -1,12 +1,15 @@
 //! The table of locks: which transaction holds which, and which ones wait for them. Nothing blocks here.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeMap, HashMap, HashSet};
 use std::time::Instant;
 
+use meridian_proto::key_hash::Prehashed;
 use meridian_proto::{ChunkId, TransactionId};
 
-/// Most hashes that one transaction locks in a chunk. With more it locks the whole chunk.
-const HASHES_MAX: usize = 1 << 18;
+/// Hashes that one transaction may lock on a node, some 100 MB. Then it locks whole chunks, which blocks other writers.
+const HASHES_MAX: usize = 1 << 23;
+/// Hashes in one chunk that never become a lock on the chunk. So a long COPY does not block a table that it refers to.
+const FEW_HASHES: usize = 4096;
 
 /// The locks that a transaction asks for in one chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,96 +23,42 @@ pub struct Wanted {
 
 #[derive(Default)]
 pub struct LockTable {
-    chunks: HashMap<ChunkId, ChunkLocks>,
-    since: HashMap<TransactionId, Instant>,
+    chunks: HashMap<ChunkId, BTreeMap<TransactionId, Held>>,
+    holders: HashMap<TransactionId, Holder>,
     waits: HashMap<TransactionId, Vec<TransactionId>>,
     presumed: HashSet<(ChunkId, TransactionId)>,
 }
 
+struct Holder {
+    since: Instant,
+    /// Number of hashes that were granted, in all chunks.
+    granted: usize,
+}
+
+/// The locks of one transaction in one chunk. Its own sets make their release cheap.
 #[derive(Default)]
-struct ChunkLocks {
-    by_hash: HashMap<u64, Lock>,
-    held: HashMap<TransactionId, Vec<u64>>,
-    whole: Option<TransactionId>,
+struct Held {
+    exclusive: HashSet<u64, Prehashed>,
+    shared: HashSet<u64, Prehashed>,
+    all: bool,
 }
 
-enum Lock {
-    Exclusive(TransactionId),
-    Shared(Vec<TransactionId>),
-}
-
-impl Lock {
-    fn holders(&self) -> &[TransactionId] {
-        match self {
-            Self::Exclusive(holder) => std::slice::from_ref(holder),
-            Self::Shared(holders) => holders,
-        }
-    }
-}
-
-impl ChunkLocks {
-    /// Other transactions whose locks conflict with `wanted`.
-    fn in_the_way(&self, transaction: TransactionId, wanted: &Wanted, takes_all: bool) -> Vec<TransactionId> {
-        let mut found: Vec<TransactionId> = self.whole.into_iter().collect();
-        if takes_all {
-            found.extend(self.held.keys());
-        }
-        let exclusive = wanted.exclusive.iter().filter_map(|hash| self.by_hash.get(hash));
-        found.extend(exclusive.flat_map(Lock::holders));
-        for hash in &wanted.shared {
-            if let Some(Lock::Exclusive(holder)) = self.by_hash.get(hash) {
-                found.push(*holder);
-            }
-        }
-        found.retain(|holder| *holder != transaction);
-        found.sort_unstable();
-        found.dedup();
-        found
+impl Held {
+    fn blocks(&self, wanted: &Wanted) -> bool {
+        self.all
+            || wanted.exclusive.iter().any(|hash| self.exclusive.contains(hash) || self.shared.contains(hash))
+            || wanted.shared.iter().any(|hash| self.exclusive.contains(hash))
     }
 
-    fn take(&mut self, transaction: TransactionId, wanted: &Wanted) {
-        let held = self.held.entry(transaction).or_default();
-        for hash in &wanted.exclusive {
-            if !matches!(self.by_hash.insert(*hash, Lock::Exclusive(transaction)), Some(Lock::Exclusive(_))) {
-                held.push(*hash);
-            }
-        }
-        for hash in &wanted.shared {
-            match self.by_hash.entry(*hash).or_insert_with(|| Lock::Shared(Vec::new())) {
-                Lock::Shared(holders) if !holders.contains(&transaction) => {
-                    holders.push(transaction);
-                    held.push(*hash);
-                }
-                // A shared lock is included in the exclusive lock that the transaction has already.
-                Lock::Shared(_) | Lock::Exclusive(_) => {}
-            }
-        }
-    }
-
-    fn release(&mut self, transaction: TransactionId) {
-        if self.whole == Some(transaction) {
-            self.whole = None;
-        }
-        for hash in self.held.remove(&transaction).unwrap_or_default() {
-            let is_free = match self.by_hash.get_mut(&hash) {
-                Some(Lock::Shared(holders)) => {
-                    holders.retain(|holder| *holder != transaction);
-                    holders.is_empty()
-                }
-                Some(Lock::Exclusive(holder)) => *holder == transaction,
-                None => false,
-            };
-            if is_free {
-                self.by_hash.remove(&hash);
-            }
-        }
+    fn count(&self) -> usize {
+        self.exclusive.len() + self.shared.len()
     }
 }
 
 impl LockTable {
     /// Whether the transaction holds any locks.
     pub fn knows(&self, transaction: TransactionId) -> bool {
-        self.since.contains_key(&transaction)
+        self.holders.contains_key(&transaction)
     }
 
     /// Locks all that is wanted, or nothing. The error lists the transactions in the way.
@@ -125,16 +74,16 @@ impl LockTable {
         if *wanted == Wanted::default() {
             return Ok(());
         }
-        let locks = self.chunks.entry(chunk).or_default();
+        let holder = self.holders.entry(transaction).or_insert(Holder { since: now, granted: 0 });
+        let held = self.chunks.entry(chunk).or_default().entry(transaction).or_default();
         if takes_all {
-            // A lock on the whole chunk includes those on single hashes.
-            locks.release(transaction);
-            locks.whole = Some(transaction);
-            locks.held.entry(transaction).or_default();
-        } else if locks.whole != Some(transaction) {
-            locks.take(transaction, wanted);
+            *held = Held { all: true, ..Held::default() };
+        } else if !held.all {
+            let before = held.count();
+            held.exclusive.extend(&wanted.exclusive);
+            held.shared.extend(&wanted.shared);
+            holder.granted += held.count() - before;
         }
-        self.since.entry(transaction).or_insert(now);
         Ok(())
     }
 
@@ -152,29 +101,32 @@ impl LockTable {
     ) -> Result<(), Vec<TransactionId>> {
         let of_chunk = self.presumed.iter().filter(|(presumed, holder)| *presumed == chunk && *holder != transaction);
         let mut holders: Vec<TransactionId> = of_chunk.map(|(_, holder)| *holder).collect();
-        if let Some(locks) = self.chunks.get(&chunk) {
-            holders.extend(locks.in_the_way(transaction, wanted, takes_all));
-        }
+        let others = self.chunks.get(&chunk).into_iter().flatten().filter(|(holder, _)| **holder != transaction);
+        holders.extend(others.filter(|(_, held)| takes_all || held.blocks(wanted)).map(|(holder, _)| *holder));
         if holders.is_empty() { Ok(()) } else { Err(holders) }
     }
 
     fn is_too_much(&self, chunk: ChunkId, transaction: TransactionId, wanted: &Wanted) -> bool {
-        let held = self.chunks.get(&chunk).and_then(|locks| locks.held.get(&transaction)).map_or(0, Vec::len);
-        held + wanted.exclusive.len() + wanted.shared.len() > HASHES_MAX
+        let held = self.chunks.get(&chunk).and_then(|locks| locks.get(&transaction)).map_or(0, Held::count);
+        let granted = self.holders.get(&transaction).map_or(0, |holder| holder.granted);
+        let more = wanted.exclusive.len() + wanted.shared.len();
+        more > 0 && granted + more > HASHES_MAX && held + more > FEW_HASHES
     }
 
     /// Releases all locks of a transaction. Returns whether it had any.
     pub fn release(&mut self, transaction: TransactionId) -> bool {
-        let had = self.since.remove(&transaction).is_some();
+        let had = self.holders.remove(&transaction).is_some();
         if had {
-            self.chunks.values_mut().for_each(|locks| locks.release(transaction));
-            self.chunks.retain(|_, locks| !locks.held.is_empty());
+            self.chunks.retain(|_, locks| {
+                locks.remove(&transaction);
+                !locks.is_empty()
+            });
         }
         had
     }
 
     pub fn holders(&self) -> Vec<(TransactionId, Instant)> {
-        self.since.iter().map(|(transaction, since)| (*transaction, *since)).collect()
+        self.holders.iter().map(|(transaction, holder)| (*transaction, holder.since)).collect()
     }
 
     pub fn presume(&mut self, open: HashSet<(ChunkId, TransactionId)>) {
@@ -257,7 +209,7 @@ mod tests {
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many), now()), Err(vec![id(2)]));
         table.release(id(2));
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&many), now()), Ok(()));
-        assert!(table.chunks[&CHUNK].by_hash.is_empty());
+        assert_eq!(table.chunks[&CHUNK][&id(1)].count(), 0);
         assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX]), now()), Err(vec![id(1)]));
         table.release(id(1));
         assert_eq!(table.acquire(CHUNK, id(2), &shared(&[u64::MAX]), now()), Ok(()));
