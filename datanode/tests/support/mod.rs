@@ -94,6 +94,7 @@ impl Lab {
             cluster_id: self.cluster_id,
             node: self.node,
             memtable_bytes_max: None,
+            history: None,
             wal_file_bytes: None,
             scan_bytes_max: SCAN_BYTES_MAX_DEFAULT,
             rewrite_bytes_max: None,

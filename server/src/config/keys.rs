@@ -165,6 +165,12 @@ pub const KEYS: &[Key] = &[
         meaning: "memory for rows of a shard that are not in segments yet",
     },
     Key {
+        name: "data.history",
+        form: Form::Duration,
+        default: "600s",
+        meaning: "how long deleted and replaced rows are kept for running queries and transactions",
+    },
+    Key {
         name: "data.scan_memory",
         form: Form::Bytes,
         default: "256MiB",

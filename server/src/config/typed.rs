@@ -46,6 +46,7 @@ pub struct Config {
     /// Memory for cached pages; 0 for no cache.
     pub page_cache_bytes_max: usize,
     pub memory_wait: Duration,
+    pub history: Duration,
     pub wal_file_bytes: usize,
     pub log_format: LogFormat,
     pub log_filter: String,
@@ -115,6 +116,7 @@ impl Config {
             rewrite_bytes_max: number(settings, "data.rewrite_memory")?,
             page_cache_bytes_max: number(settings, "data.page_cache")?,
             memory_wait: Duration::from_millis(settings.count("data.memory_wait")),
+            history: Duration::from_millis(settings.count("data.history")),
             wal_file_bytes: number(settings, "data.wal_file")?,
             log_format: if settings.text("log.format") == "json" { LogFormat::Json } else { LogFormat::Pretty },
             log_filter: settings.text("log.filter"),

@@ -30,6 +30,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
         cluster,
         cluster_id,
         node: id,
+        history: Some(node.config.history),
         memtable_bytes_max: Some(node.config.memtable_bytes_max),
         wal_file_bytes: Some(node.config.wal_file_bytes),
         scan_bytes_max: node.config.scan_bytes_max,
