@@ -18,6 +18,7 @@ mod sink;
 mod values;
 mod insert_run;
 mod write;
+mod insert_batch;
 mod change;
 mod locking;
 mod merge;

@@ -15,6 +15,7 @@ pub(crate) mod types;
 
 mod alter;
 pub(crate) mod change;
+pub(crate) mod conflict;
 mod copy;
 mod create_table;
 mod cursors;

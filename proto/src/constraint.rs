@@ -42,13 +42,17 @@ pub enum ConstraintKind {
 }
 
 /// A key: no two rows have the same values.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Key {
     pub is_primary: bool,
     /// NULLS NOT DISTINCT: NULLs count as equal.
     pub nulls_equal: bool,
     /// Created by CREATE UNIQUE INDEX, so not a constraint to SQL clients.
     pub is_index: bool,
+    /// SQL texts of all parts, if one of them is an expression. The constraint lists only the plain columns.
+    pub parts: Vec<String>,
+    /// SQL text of the condition for the rows that a partial key covers.
+    pub condition: Option<String>,
 }
 
 /// A foreign key: the values exist in a key of another table, or one of them is NULL.
@@ -59,6 +63,15 @@ pub struct ForeignKey {
     pub columns: Vec<ColumnId>,
     pub on_delete: ReferenceAction,
     pub on_update: ReferenceAction,
+    pub timing: Timing,
+}
+
+/// Whether a violation may last until COMMIT.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Timing {
+    pub is_deferrable: bool,
+    /// INITIALLY DEFERRED
+    pub is_deferred: bool,
 }
 
 /// The effect on referencing rows when the referenced row is deleted or changed.
@@ -71,6 +84,14 @@ pub enum ReferenceAction {
     Cascade,
     SetNull,
     SetDefault,
+}
+
+impl Key {
+    /// Whether the key consists of columns and covers all rows.
+    #[must_use]
+    pub fn is_plain(&self) -> bool {
+        self.parts.is_empty() && self.condition.is_none()
+    }
 }
 
 impl Constraint {
@@ -93,7 +114,7 @@ impl Constraint {
     /// Whether this is a key over exactly these columns, in any order.
     #[must_use]
     pub fn is_key_of(&self, columns: &[ColumnId]) -> bool {
-        self.key().is_some()
+        self.key().is_some_and(Key::is_plain)
             && self.columns.len() == columns.len()
             && columns.iter().all(|column| self.columns.contains(column))
     }

@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::logical_expr::Operator;
 use datafusion::physical_expr::expressions::{binary, col, in_list, lit};
+use datafusion::physical_expr::utils::reassign_expr_columns;
 use datafusion::physical_expr::{PhysicalExpr, conjunction};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExecBuilder;
@@ -22,26 +23,28 @@ use super::table::{TableReader, leaf_of};
 const VALUES_MAX: usize = 16;
 
 /// A plan for all rows whose columns at `positions` have one of `values`. It may also return other rows, whose values
-/// lie between those. `None` if no chunk can have such rows.
+/// lie between those. `None` if no chunk can have such rows. `is_narrow`: only these columns are read.
 pub(crate) fn rows_like(
     reader: &TableReader,
     table: &Arc<Table>,
     positions: &[usize],
     values: &[ArrayRef],
+    is_narrow: bool,
 ) -> Result<Option<Arc<dyn ExecutionPlan>>> {
     let schema = table.schema.arrow();
     let mut predicates = Vec::new();
     for (position, values) in positions.iter().zip(values) {
         predicates.extend(predicates_of(&schema, *position, values)?);
     }
-    let leaf = leaf_of(table, &schema, None)?;
+    let leaf = leaf_of(table, &schema, is_narrow.then_some(positions))?;
     let (leaf, targets) = reader.targets(table, &leaf, &predicates)?;
     if targets.targets.is_empty() {
         return Ok(None);
     }
     let mut fragment: Arc<dyn ExecutionPlan> = Arc::new(leaf);
     if !predicates.is_empty() {
-        fragment = for_shards(&(Arc::new(FilterExecBuilder::new(conjunction(predicates), fragment).build()?) as _))?;
+        let condition = reassign_expr_columns(conjunction(predicates), &fragment.schema())?;
+        fragment = for_shards(&(Arc::new(FilterExecBuilder::new(condition, fragment).build()?) as _))?;
     }
     let source = Arc::clone(&reader.source);
     Ok(Some(Arc::new(RemoteScanExec::try_new(Arc::clone(table), Arc::new(targets), fragment, source)?)))
@@ -50,7 +53,8 @@ pub(crate) fn rows_like(
 fn predicates_of(schema: &SchemaRef, position: usize, values: &ArrayRef) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
     let column = col(schema.field(position).name(), schema)?;
     // Equal numbers of these types may have different representations, so they are not compared here.
-    let is_written_freely = values.data_type().is_floating() || *values.data_type() == DataType::LargeBinary;
+    let is_written_freely =
+        values.data_type().is_floating() || matches!(values.data_type(), DataType::LargeBinary | DataType::Interval(_));
     if is_written_freely || values.len() - values.null_count() == 0 {
         return Ok(Vec::new());
     }

@@ -98,6 +98,7 @@ impl Session {
             };
             match result {
                 Err(error) if error.sqlstate == "40001" && attempts < ATTEMPTS_MAX => {}
+                Err(error) if mark.is_none() && attempts == 1 && has_lost_race(statement, &error) => {}
                 result => return result,
             }
             if let Some(mark) = mark {
@@ -154,4 +155,14 @@ impl Session {
         }
         Ok(())
     }
+}
+
+/// Whether another session has created the object of an IF NOT EXISTS between the check and the commit.
+fn has_lost_race(statement: &Statement, error: &SqlError) -> bool {
+    matches!(error.sqlstate.as_str(), "42P06" | "42P07")
+        && match statement {
+            Statement::CreateObject(create) => create.if_not_exists,
+            Statement::CreateTableAs(create) => create.if_not_exists,
+            _ => false,
+        }
 }

@@ -23,7 +23,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::constraints::referring;
-use super::keeper::has_references;
+use super::keeper::{Replaced, has_references};
 use super::query::{analyse, check_parameters, types_of};
 use super::returning::Written;
 use super::rows::{RowMaker, assign, check_updatable, read_by};
@@ -57,6 +57,8 @@ pub(super) struct Search {
     /// Numbers or hashes of the rows so far; `None` if the query cannot repeat a row.
     seen: Option<HashSet<u128>>,
     is_numbered: bool,
+    /// Rows that earlier steps of the statement have replaced.
+    replaced: Option<Replaced>,
     /// Whether the join has found a row twice.
     pub has_repeated: bool,
     is_done: bool,
@@ -152,6 +154,11 @@ impl Session {
             returning,
             seen,
             is_numbered,
+            replaced: self
+                .transaction
+                .as_ref()
+                .filter(|open| open.pinned.is_some())
+                .and_then(|open| open.replaced.clone()),
             has_repeated: false,
             is_done: false,
             memory,
@@ -199,7 +206,10 @@ impl Search {
                 self.is_done = true;
                 break;
             };
-            let batch = self.first_of_each(batch)?;
+            let mut batch = self.first_of_each(batch)?;
+            if let Some(replaced) = &self.replaced {
+                batch = replaced.skip(&self.table, &batch)?;
+            }
             // A batch may share large buffers with others, so only its own part counts.
             let bytes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
             self.memory.try_grow(bytes.sum::<Result<usize, _>>()?)?;
@@ -283,17 +293,18 @@ fn touches_keys(change: &Change, table: &Table) -> bool {
         .constraints
         .iter()
         .filter(|of| of.key().is_some() || of.foreign().is_some())
-        .any(|of| of.columns.iter().any(may_change))
+        .any(|of| of.columns.iter().any(may_change) || of.key().is_some_and(|key| !key.is_plain()))
 }
 
 /// Keeps the first `kept` columns, and converts the others to values for the table's columns `given`.
-fn valued(
+pub(super) fn valued(
     plan: LogicalPlan,
     table: &Table,
     kept: usize,
     given: &[usize],
     planning: &Planning<'_>,
 ) -> Result<LogicalPlan, SqlError> {
+    check_per_row(&plan)?;
     let literals = literals(&plan, kept + given.len());
     let schema = Arc::clone(plan.schema());
     let mut exprs = Vec::with_capacity(kept + given.len());
@@ -309,6 +320,16 @@ fn valued(
         exprs.push(expr.alias(format!("c{index}")));
     }
     Ok(LogicalPlanBuilder::from(plan).project(exprs)?.build()?)
+}
+
+/// Refuses new values that are not computed from one row each. A set of values would multiply the row.
+fn check_per_row(plan: &LogicalPlan) -> Result<(), SqlError> {
+    match plan {
+        LogicalPlan::Projection(projection) => check_per_row(&projection.input),
+        LogicalPlan::Window(_) => Err(SqlError::new("42P20", "window functions are not allowed in UPDATE")),
+        LogicalPlan::Unnest(_) => Err(SqlError::unsupported("set-returning functions are not allowed in UPDATE")),
+        _ => Ok(()),
+    }
 }
 
 pub(super) fn whole_rows(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {

@@ -20,11 +20,11 @@ use super::dependents::views_of;
 use super::workspace::{path, sequence_owner};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::sql::constraints::columns_in;
+use crate::sql::constraints::{columns_in, is_computed_from};
 use crate::sql::sequences::SequenceChange;
-use crate::sql::statement::Statement;
+use crate::sql::statement::{ObjectChange, Statement};
 use crate::sql::syntax::parse_expression;
-use crate::sql::table_change::{NewColumn, NewType};
+use crate::sql::table_change::{IdentityChange, NewColumn, NewType};
 
 /// Name of the column that holds a column's values in the new type until it takes that column's place.
 const RETYPED: &str = "meridian.retyped";
@@ -93,7 +93,7 @@ impl Session {
         }
         let (mut table, _) = self.definition(id).await?;
         table.schema.columns.retain(|of| of.id != column);
-        table.constraints.retain(|constraint| !constraint.columns.contains(&column));
+        table.constraints.retain(|constraint| !depends_on(constraint, column, name));
         table.generated.retain(|generated| generated.column != column);
         if table.schema.columns.is_empty() {
             return Err(SqlError::unsupported("a table without columns is not supported"));
@@ -200,6 +200,40 @@ impl Session {
         self.keep_table(table)
     }
 
+    pub(super) async fn alter_identity(
+        &mut self,
+        mut table: Table,
+        name: &str,
+        change: &IdentityChange,
+        catalog: &StatementCatalog,
+    ) -> Result<(), SqlError> {
+        let column = named_column(&table, name)?.id;
+        let place = table
+            .generated
+            .iter()
+            .position(|of| of.column == column && matches!(of.kind, GeneratedKind::Identity { .. }));
+        let sequence = catalog.objects().into_iter().find(|object| sequence_owner(object) == Some((table.id, column)));
+        let Some((place, sequence)) = place.zip(sequence) else {
+            let message = format!("column \"{name}\" of relation \"{}\" is not an identity column", table.name);
+            return self
+                .skip_if(matches!(change, IdentityChange::Drop { if_exists: true }), SqlError::new("55000", message));
+        };
+        match change {
+            IdentityChange::Restart(options) => {
+                return self.change_object(&sequence, &ObjectChange::Sequence(options.clone()), catalog).await;
+            }
+            IdentityChange::SetAlways(is_always) => {
+                table.generated[place].kind = GeneratedKind::Identity { is_always: *is_always }
+            }
+            IdentityChange::Drop { .. } => {
+                self.keep(Command::DropObject { oid: sequence.oid })?;
+                table.generated.remove(place);
+                column_mut(&mut table, name)?.default = None;
+            }
+        }
+        self.keep_table(table)
+    }
+
     pub(super) async fn set_type(
         &mut self,
         mut table: Table,
@@ -265,7 +299,7 @@ impl Session {
         self.keep_table(table.clone())?;
         self.set_not_null(id, &old.name, old.not_null, cancel).await?;
         for constraint in &table.constraints {
-            if constraint.columns.contains(&new.id) {
+            if depends_on(constraint, new.id, &new.name) {
                 Box::pin(self.prove(&table, constraint, cancel)).await?;
             }
         }
@@ -312,6 +346,10 @@ pub(super) fn check_column_name(table: &Table, name: &str) -> Result<(), SqlErro
         return Err(SqlError::new("42701", format!("column \"{name}\" of relation \"{}\" already exists", table.name)));
     }
     Ok(())
+}
+
+fn depends_on(constraint: &Constraint, column: ColumnId, name: &str) -> bool {
+    constraint.columns.contains(&column) || constraint.key().is_some_and(|key| is_computed_from(key, name))
 }
 
 /// Names of the generated columns whose expressions name a column.
@@ -365,11 +403,16 @@ fn is_wider(from: &SqlType, to: &SqlType) -> bool {
 /// Renames a column in the texts of conditions, which refer to columns by name.
 fn rename_in_texts(table: &mut Table, id: ColumnId, from: &str, to: &str) -> Result<(), SqlError> {
     let renamed = |text: &str| crate::sql::constraints::renamed(text, from, to);
-    for constraint in table.constraints.iter_mut().filter(|constraint| constraint.columns.contains(&id)) {
+    for constraint in table.constraints.iter_mut().filter(|constraint| depends_on(constraint, id, from)) {
         match &mut constraint.kind {
             ConstraintKind::Check(text) => *text = renamed(text)?,
             ConstraintKind::Index(text) => *text = crate::sql::constraints::renamed_words(text, from, to)?,
-            ConstraintKind::Key(_) | ConstraintKind::Foreign(_) => {}
+            ConstraintKind::Key(key) => {
+                for text in key.parts.iter_mut().chain(&mut key.condition) {
+                    *text = renamed(text)?;
+                }
+            }
+            ConstraintKind::Foreign(_) => {}
         }
     }
     for generated in &mut table.generated {

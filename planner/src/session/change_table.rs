@@ -81,6 +81,7 @@ impl Session {
             TableAction::AddIdentity { column, is_always, sequence } => {
                 self.add_identity(table, column, *is_always, sequence, &catalog).await
             }
+            TableAction::AlterIdentity { column, change } => self.alter_identity(table, column, change, &catalog).await,
             TableAction::RenameTable { to } => {
                 self.move_table(&table, Table { name: to.clone(), ..table.clone() }, &catalog).await
             }

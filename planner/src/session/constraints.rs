@@ -29,7 +29,7 @@ pub(super) fn add_constraints(
 ) -> Result<(), SqlError> {
     // A foreign key may refer to a key that is written after it. PostgreSQL checks the primary key first.
     let mut specs: Vec<_> = specs.iter().collect();
-    specs.sort_by_key(|spec| match spec.kind {
+    specs.sort_by_key(|spec| match &spec.kind {
         SpecKind::Key(key) => u8::from(!key.is_primary),
         _ => 2,
     });
@@ -58,7 +58,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
                 return Err(SqlError::new("42701", "a column appears twice in a key"));
             }
             (
-                ConstraintKind::Key(*key),
+                ConstraintKind::Key(key.clone()),
                 match key {
                     Key { is_primary: true, .. } => "pkey",
                     Key { is_index: true, .. } => "idx",
@@ -75,7 +75,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
             (ConstraintKind::Check(condition.clone()), "check")
         }
         SpecKind::Index(definition) => (ConstraintKind::Index(definition.clone()), "idx"),
-        SpecKind::Foreign { table: other, columns: named, on_delete, on_update } => {
+        SpecKind::Foreign { table: other, columns: named, on_delete, on_update, timing } => {
             let (id, referred) = referred(table, other, named, catalog)?;
             if referred.len() != columns.len() {
                 let message = "number of referencing and referenced columns for foreign key disagree";
@@ -83,7 +83,13 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
             }
             let other = catalog.table(id).filter(|_| id != table.id);
             check_comparable((table, &columns), (other.as_deref().unwrap_or(table), &referred))?;
-            let foreign = ForeignKey { table: id, columns: referred, on_delete: *on_delete, on_update: *on_update };
+            let foreign = ForeignKey {
+                table: id,
+                columns: referred,
+                on_delete: *on_delete,
+                on_update: *on_update,
+                timing: *timing,
+            };
             (ConstraintKind::Foreign(foreign), "fkey")
         }
     };

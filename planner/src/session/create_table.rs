@@ -204,7 +204,7 @@ fn copy_like(
             ConstraintKind::Check(text) if like.includes("constraints") => {
                 (Some(constraint.name.clone()), SpecKind::Check(text.clone()))
             }
-            ConstraintKind::Key(key) if like.includes("indexes") => (None, SpecKind::Key(*key)),
+            ConstraintKind::Key(key) if like.includes("indexes") => (None, SpecKind::Key(key.clone())),
             ConstraintKind::Index(text) if like.includes("indexes") => (None, SpecKind::Index(text.clone())),
             _ => continue,
         };

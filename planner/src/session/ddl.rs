@@ -13,6 +13,7 @@ use meridian_proto::{Refusal, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::keeper::Watch;
 use super::query::PlannedQuery;
 use super::rows::RowMaker;
 use super::transaction::meta_deadline;
@@ -96,9 +97,10 @@ impl Session {
         Ok((Arc::unwrap_or_clone(without_hidden(table)), catalog))
     }
 
-    /// Compiles the DEFAULT, CHECK and generated expressions of a table, so that an invalid one is refused now and not
+    /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is refused now and not
     /// at the first row.
     pub(super) fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
+        Watch::new(table, &self.planning(catalog), &self.gateway.base)?;
         RowMaker::new(Arc::new(table.clone()), vec![], &self.planning(catalog), &self.gateway.base).map(drop)
     }
 

@@ -2,30 +2,37 @@
 //! looked up at a new snapshot. So earlier writes of a key are visible, and no other transaction can write it before
 //! this one ends (R21).
 
+mod unique;
+mod deferral;
+mod replaced;
 mod foreign;
 mod keys;
 mod upsert;
 
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, RecordBatch};
-use arrow::compute::concat_batches;
-use futures::TryStreamExt;
+use arrow::array::{ArrayRef, AsArray, NullArray, RecordBatch, UInt32Array};
+use arrow::datatypes::UInt32Type;
 use meridian_client::cluster::{Lock, LockWait, Transaction, rows_to_lock};
 use meridian_proto::catalog::Table;
 use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::deferral::{Deferral, Modes};
 pub(super) use self::foreign::has_references;
-pub(super) use self::keys::{Hashes, Watch};
+pub(super) use self::keys::{Admitted, Hashes, Watch};
+pub(super) use self::replaced::Replaced;
+use self::unique::RowKeys;
 pub(super) use self::upsert::{Upsert, learn_types};
 use super::Session;
+use super::constraints::keys_of;
 use super::transaction::{Moment, meta_deadline};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::look_up::rows_like;
 use crate::exec::source::{ClusterSource, ReadStamp};
+use crate::outcome::RowStream;
 use crate::sql::environment::Environment;
 use crate::stream::{cancellable, start};
 
@@ -45,6 +52,10 @@ pub(super) struct Keeper {
     kept_snapshot: Option<Ts>,
     /// Referenced keys that were found, and are locked.
     pub referenced: Hashes,
+    /// Deferred foreign keys of the open transaction; `None` without one.
+    deferral: Option<Deferral>,
+    /// `None` unless the statement has several parts.
+    replaced: Option<Replaced>,
 }
 
 /// A snapshot taken after locks were acquired, with its catalog.
@@ -79,6 +90,8 @@ impl Session {
             environment: self.environment(),
             kept_snapshot: self.transaction.as_ref().and_then(|open| open.snapshot).map(|(snapshot, _)| snapshot),
             referenced: Hashes::default(),
+            replaced: self.transaction.as_mut().and_then(|open| open.replaced.take()),
+            deferral: self.transaction.as_mut().map(|open| std::mem::take(&mut open.deferral)),
         }
     }
 
@@ -86,6 +99,8 @@ impl Session {
     pub(super) fn give_back(&mut self, keeper: Keeper) -> Option<Transaction> {
         let Some(open) = &mut self.transaction else { return Some(keeper.writes) };
         open.writes = Some(keeper.writes);
+        open.replaced = keeper.replaced;
+        open.deferral = keeper.deferral.unwrap_or_default();
         open.command = open.command.max(keeper.command.0 + 1);
         None
     }
@@ -108,37 +123,35 @@ impl Keeper {
         Now { moment, catalog }
     }
 
-    /// Rows of a table that may have these values in the columns at `positions`. Without positions, all rows.
-    async fn rows_with(
+    /// Rows of a table that may have these values in the columns at `positions`. Without values, all rows. `is_narrow`:
+    /// only those columns are read.
+    fn search(
         &self,
         now: &Now,
         table: &Arc<Table>,
         positions: &[usize],
         values: &[ArrayRef],
-    ) -> Result<RecordBatch, SqlError> {
-        let batches: Vec<RecordBatch> = match rows_like(&now.catalog.reader(), table, positions, values)? {
-            Some(plan) => start(plan, &self.gateway, &self.cancel)?.try_collect().await?,
-            None => Vec::new(),
-        };
-        Ok(concat_batches(&table.schema.arrow(), &batches)?)
+        is_narrow: bool,
+    ) -> Result<RowStream, SqlError> {
+        match rows_like(&now.catalog.reader(), table, positions, values, is_narrow)? {
+            Some(plan) => start(plan, &self.gateway, &self.cancel),
+            None => Ok(Box::pin(futures::stream::empty())),
+        }
     }
 
-    /// Locks the hashes that `hashes` returns for the rows of each chunk.
-    async fn lock_by_chunk(
-        &mut self,
-        table: &Arc<Table>,
-        rows: &RecordBatch,
-        hashes: impl Fn(&RecordBatch) -> Result<Vec<u64>, SqlError>,
-    ) -> Result<(), SqlError> {
-        if rows.num_rows() == 0 {
+    /// Locks the hashes of rows, each in the chunk of its row.
+    async fn lock_keys(&mut self, table: &Arc<Table>, rows: &RecordBatch, hashes: &[RowKeys]) -> Result<(), SqlError> {
+        if hashes.iter().flatten().all(Option::is_none) {
             return Ok(());
         }
-        let version = self.catalog.view.version();
-        let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, rows, version)).await?;
+        let (version, numbered) = (self.catalog.view.version(), numbered_keys(table, rows)?);
+        let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, &numbered, version)).await?;
         // All transactions lock chunks in the same order, which avoids most deadlocks.
         parts.sort_by_key(|(chunk, _)| *chunk);
         for (chunk, part) in parts {
-            let exclusive = hashes(&part)?;
+            let numbers = part.column(rows.num_columns()).as_primitive::<UInt32Type>().values();
+            let exclusive =
+                hashes.iter().flat_map(|of| numbers.iter().filter_map(|row| Some(of[*row as usize]? as u64))).collect();
             let lock = Lock { exclusive, ..Lock::default() };
             cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await?;
         }
@@ -182,4 +195,22 @@ impl Keeper {
         }
         Ok(true)
     }
+}
+
+/// The lock that keeps a key in its table. It differs from the lock for writing the key, so that an upsert of a row and
+/// references to that row do not wait for one another.
+fn as_referenced(key: u128) -> u128 {
+    !key
+}
+
+/// Rows that are cheap to split by chunk: the columns of a key, which include all dimensions, and then the rows' numbers.
+fn numbered_keys(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
+    let key = keys_of(table).next().map_or(&[][..], |(constraint, _)| &constraint.columns);
+    let nothing: ArrayRef = Arc::new(NullArray::new(rows.num_rows()));
+    let numbers: ArrayRef = Arc::new(UInt32Array::from_iter_values(0..rows.num_rows() as u32));
+    let columns = table.schema.columns.iter().zip(rows.columns());
+    let columns = columns.map(|(column, values)| if key.contains(&column.id) { values } else { &nothing });
+    Ok(RecordBatch::try_from_iter_with_nullable(
+        columns.chain([&numbers]).map(|values| ("", Arc::clone(values), true)),
+    )?)
 }

@@ -2,7 +2,7 @@
 
 use std::collections::HashSet;
 
-use arrow::compute::concat_batches;
+use arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
@@ -19,6 +19,17 @@ use crate::sql::writes::Merge;
 
 impl Session {
     pub(super) async fn merge(
+        &mut self,
+        merge: &Merge,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Outcome, SqlError> {
+        let is_outermost = self.begin_parts()?;
+        let outcome = self.merge_clauses(merge, parameters, cancel).await;
+        self.end_parts(is_outermost, outcome, cancel).await
+    }
+
+    async fn merge_clauses(
         &mut self,
         merge: &Merge,
         parameters: &[ScalarValue],
@@ -61,9 +72,14 @@ impl Session {
         }
         let (schema, mut command, mut count) = (table.schema.arrow(), moment.command, 0);
         for parts in [deleted, updated] {
-            let gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
-            let come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
+            let mut gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
+            let mut come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
             count += gone.num_rows() as u64;
+            // The deletions may have cascaded to rows that are to be updated.
+            if let Some(replaced) = self.open_mut()?.replaced.as_ref().filter(|_| come.num_rows() > 0) {
+                let kept = replaced.untouched(&table, &gone)?;
+                (gone, come) = (filter_record_batch(&gone, &kept)?, filter_record_batch(&come, &kept)?);
+            }
             let mut keeper = self.keeper(None, &catalog, command, cancel);
             let applied = keeper.apply(&table, gone, come, moment).await;
             command = keeper.command;

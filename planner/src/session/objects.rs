@@ -33,7 +33,7 @@ impl Session {
         let tag = match &create.kind {
             NewObject::View { .. } => "CREATE VIEW",
             NewObject::Sequence { .. } => "CREATE SEQUENCE",
-            NewObject::Schema => "CREATE SCHEMA",
+            NewObject::Schema { .. } => "CREATE SCHEMA",
             NewObject::Enum(_) => "CREATE TYPE",
         };
         self.check_may_write(tag)?;
@@ -43,11 +43,15 @@ impl Session {
         if let Some(replaced) = holder.filter(|holder| create.replaces && matches!(holder.kind, ObjectKind::View(_))) {
             catalog.check_owner(replaced.oid, "view", &replaced.name)?;
             check_no_cycle(&object, &catalog)?;
+            check_replaceable(&replaced, &object)?;
             self.keep(Command::AlterObject(Object { oid: replaced.oid, ..object }))?;
         } else if let Err(taken) = check_name(&object, &catalog) {
             self.skip_if(create.if_not_exists, taken)?;
         } else {
             self.keep_new_object(object, &catalog).await?;
+            if let NewObject::Schema { owner: Some(owner) } = &create.kind {
+                self.give_to(owner, ObjectName::Schema(create.name.name.clone()), &catalog)?;
+            }
         }
         Ok(done(tag))
     }
@@ -55,11 +59,11 @@ impl Session {
     async fn new_object(&mut self, create: &CreateObject, catalog: &StatementCatalog) -> Result<Object, SqlError> {
         let mut name = create.name.clone();
         let kind = match &create.kind {
-            NewObject::Schema if name.name.starts_with("pg_") => {
+            NewObject::Schema { .. } if name.name.starts_with("pg_") => {
                 return Err(SqlError::new("42939", format!("unacceptable schema name \"{}\"", name.name))
                     .with_detail("The prefix \"pg_\" is reserved for system schemas."));
             }
-            NewObject::Schema => {
+            NewObject::Schema { .. } => {
                 catalog.check_database(Privileges::CREATE)?;
                 return Ok(Object { oid: 0, namespace: name.name.clone(), name: name.name, kind: ObjectKind::Schema });
             }
@@ -234,6 +238,17 @@ fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlErro
             .map_err(|_| SqlError::new("42710", format!("type \"{name}\" already exists"))),
         ObjectKind::View(_) | ObjectKind::Sequence(_) => catalog.check_free(namespace, name),
     }
+}
+
+/// A view may only gain columns at its end, because other views read the existing ones.
+fn check_replaceable(old: &Object, new: &Object) -> Result<(), SqlError> {
+    let (ObjectKind::View(old), ObjectKind::View(new)) = (&old.kind, &new.kind) else { return Ok(()) };
+    let message = match old.columns.iter().zip(&new.columns).find(|(from, to)| from != to) {
+        _ if new.columns.len() < old.columns.len() => "cannot drop columns from view".to_owned(),
+        Some((from, to)) => format!("cannot change name of view column \"{from}\" to \"{to}\""),
+        None => return Ok(()),
+    };
+    Err(SqlError::new("42P16", message))
 }
 
 fn check_plain_index(table: &Table, index: &Constraint) -> Result<(), SqlError> {

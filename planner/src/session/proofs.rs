@@ -3,7 +3,7 @@
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind};
+use meridian_proto::constraint::{Constraint, ConstraintKind, Key};
 use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -38,8 +38,8 @@ impl Session {
         let error = match &constraint.kind {
             ConstraintKind::Index(_) => None,
             ConstraintKind::Key(key) => {
-                let present = if key.nulls_equal { "true" } else { &present };
-                let query = format!("SELECT {list} FROM {rows} a WHERE {present} GROUP BY {list} HAVING count(*) > 1");
+                let parts = if key.parts.is_empty() { &columns } else { &key.parts };
+                let (list, query) = (parts.join(", "), duplicates(&rows, key, parts));
                 let error = SqlError::new("23505", format!("could not create unique index \"{name}\""));
                 self.counterexample(table, &query, cancel)
                     .await?
@@ -96,6 +96,14 @@ impl Session {
         });
         Ok((row.num_rows() > 0).then(|| texts.collect::<Vec<_>>().join(", ")))
     }
+}
+
+/// A query for the values of a key that several rows have.
+fn duplicates(table: &str, key: &Key, parts: &[String]) -> String {
+    let mut covered = vec![format!("({})", key.condition.as_deref().unwrap_or("true"))];
+    covered.extend(parts.iter().filter(|_| !key.nulls_equal).map(|part| format!("({part}) IS NOT NULL")));
+    let list = parts.join(", ");
+    format!("SELECT {list} FROM {table} WHERE {} GROUP BY {list} HAVING count(*) > 1", covered.join(" AND "))
 }
 
 fn quoted_names(table: &Table, columns: &[ColumnId]) -> Vec<String> {

@@ -7,9 +7,10 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, RecordBatch, RecordBatchOptions, StringArray, new_null_array};
 use arrow::datatypes::{Schema, SchemaRef};
 use datafusion::common::DFSchema;
+use datafusion::common::tree_node::TreeNode;
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr::Cast;
-use datafusion::logical_expr::{Expr, ExprSchemable};
+use datafusion::logical_expr::{Expr, ExprSchemable, Volatility};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
@@ -277,9 +278,20 @@ fn stored(
     }
     let (columns, _) = loose_columns(table)?;
     let value = planning.value(&expr, &columns, |expr| {
+        check_immutable(&expr, "generation expression is not immutable")?;
         assign(expr, &columns, &column.name, &column.sql_type, &planning.environment().format)
     })?;
     Ok(state.create_physical_expr(value, &columns)?)
+}
+
+/// Refuses an expression whose value for one row changes with time.
+pub(super) fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError> {
+    let changes = |part: &Expr| {
+        let Expr::ScalarFunction(call) = part else { return Ok(false) };
+        let volatility = call.func.signature().volatility;
+        Ok(volatility == Volatility::Volatile || volatility == Volatility::Stable && call.args.is_empty())
+    };
+    if expr.exists(changes)? { Err(SqlError::new("42P17", message)) } else { Ok(()) }
 }
 
 /// The compiled DEFAULT of a column.

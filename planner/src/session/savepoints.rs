@@ -1,10 +1,11 @@
 //! Savepoints. The session restores its own part of a transaction, which are tables and settings. Data nodes discard
 //! the rows that they received since the savepoint.
 
-use meridian_proto::CommandId;
+use meridian_proto::{CommandId, Refusal};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::keeper::Modes;
 use super::transaction::{Open, end_pending};
 use crate::error::SqlError;
 use crate::exec::catalog::Overlay;
@@ -24,6 +25,7 @@ pub(super) struct Savepoint {
 pub(super) struct Mark {
     ddl_count: usize,
     overlay: Overlay,
+    constraints: Modes,
     /// Whether the transaction had already sent rows to data nodes, or locked any.
     had_writes: bool,
     /// Number of the next statement.
@@ -92,10 +94,15 @@ impl Session {
     /// Undoes the rows and the DDL since a mark.
     pub(super) async fn go_back(&mut self, mark: Mark) -> Result<(), SqlError> {
         let Some(open) = &mut self.transaction else { return Ok(()) };
+        // A COPY that is dropped while it checks keys takes the transaction's writes with it.
+        if mark.had_writes && open.writes.is_none() {
+            return Err(Refusal::Aborted("a statement was interrupted while it checked keys".to_owned()).into());
+        }
         open.run = None;
         open.deferred.take();
         end_pending(&self.gateway, &mut open.ddl.split_off(mark.ddl_count));
         open.overlay = mark.overlay;
+        open.deferral.modes = mark.constraints;
         if let Some(writes) = open.writes.take_if(|_| !mark.had_writes && open.claimed.is_empty()) {
             writes.abort().await;
         }
@@ -112,6 +119,7 @@ impl Open {
         Mark {
             ddl_count: self.ddl.len(),
             overlay: self.overlay.clone(),
+            constraints: self.deferral.modes.clone(),
             had_writes: self.writes.is_some(),
             command: self.command,
         }

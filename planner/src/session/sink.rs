@@ -11,7 +11,8 @@ use meridian_proto::constraint::Constraint;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::keeper::{Hashes, Keeper, Upsert, Watch};
+use super::constraints::keys_of;
+use super::keeper::{Admitted, Hashes, Keeper, Upsert, Watch};
 use super::transaction::Moment;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
@@ -33,6 +34,9 @@ pub(super) struct Sink {
     pub held: Vec<RecordBatch>,
     /// Transaction of this statement; `None` inside an open transaction, and before the first rows are sent.
     own: Option<Transaction>,
+    /// For each row of the last guarded batch, whether it was inserted or has updated a row.
+    pub is_written: Vec<bool>,
+    /// The table's keys, from the first rows on.
     watch: Option<Watch>,
     upsert: Option<Upsert>,
     /// Referenced keys that exist; `None` for a table without foreign keys.
@@ -50,7 +54,8 @@ impl Sink {
         let referenced =
             table.constraints.iter().any(|constraint| constraint.foreign().is_some()).then(Hashes::default);
         Self {
-            watch: Watch::new(&table),
+            watch: None,
+            is_written: Vec::new(),
             table,
             moment,
             catalog: catalog.clone(),
@@ -66,11 +71,11 @@ impl Sink {
 
     /// Whether rows are checked against other rows.
     pub(super) fn is_guarded(&self) -> bool {
-        self.watch.is_some() || self.referenced.is_some()
+        keys_of(&self.table).next().is_some() || self.referenced.is_some()
     }
 
     /// Whether the next check must find the earlier rows on their data nodes.
-    fn needs_own_rows(&self) -> bool {
+    pub(super) fn needs_own_rows(&self) -> bool {
         let mut referenced = self.table.constraints.iter().filter_map(Constraint::foreign);
         referenced.any(|foreign| foreign.table == self.table.id) || self.watch.as_ref().is_some_and(Watch::is_full)
     }
@@ -79,10 +84,14 @@ impl Sink {
         if let Some(referenced) = &mut self.referenced {
             keeper.referenced = std::mem::take(referenced);
         }
-        let (new, written) = match &mut self.watch {
+        if self.watch.is_none() {
+            self.watch = keeper.watch(&self.table)?;
+        }
+        let Admitted { new, written, is_written } = match &mut self.watch {
             Some(watch) => keeper.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
-            None => (batch.clone(), batch),
+            None => Admitted { is_written: vec![true; batch.num_rows()], new: batch.clone(), written: batch },
         };
+        self.is_written = is_written;
         if let Some(referenced) = &mut self.referenced {
             let format = Arc::clone(&keeper.environment.format);
             keeper.check_references(&self.table, &new.slice(0, 0), &new, &format).await?;

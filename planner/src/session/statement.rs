@@ -63,6 +63,7 @@ impl Session {
             Statement::Fetch { name, direction, moves } => self.fetch(name, *direction, *moves, cancel).await,
             Statement::CloseCursor { name } => self.cursors.close(name.as_deref()),
             Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
+            Statement::SetConstraints { names, defers } => Box::pin(self.set_constraints(names, *defers, cancel)).await,
             Statement::LockTables { names } => self.lock_tables(names, cancel).await,
             Statement::CreateExtension { name, if_not_exists } => self.create_extension(name, *if_not_exists),
             Statement::SetTransaction { modes, session } => {

@@ -29,10 +29,11 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         let moment = self.moment(cancel).await?;
         self.open_mut()?.pinned = Some(moment);
+        let is_outermost = self.begin_parts()?;
         let outcome = self.run_pinned(steps, parameters, cancel).await;
         self.open_mut()?.pinned = None;
         self.results.clear();
-        outcome
+        self.end_parts(is_outermost, outcome, cancel).await
     }
 
     async fn run_pinned(

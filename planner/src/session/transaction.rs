@@ -12,6 +12,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::insert_run::InsertRun;
+use super::keeper::{Deferral, Replaced};
 use super::savepoints::Savepoint;
 use super::{Session, TransactionStatus};
 use crate::context::GatewayContext;
@@ -54,8 +55,13 @@ pub(super) struct Open {
     pub run: Option<Box<InsertRun>>,
     /// Whether the last statement was an INSERT.
     pub has_inserted: bool,
+    /// Whether the rows of the last INSERT were checked against other rows.
+    pub was_guarded: bool,
+    pub deferral: Deferral,
     /// The moment at which all steps of the running statement read.
     pub pinned: Option<Moment>,
+    /// Rows that the steps or WHEN clauses of the running statement have replaced.
+    pub replaced: Option<Replaced>,
 }
 
 /// The snapshot and the catalog with which a statement runs.
@@ -115,7 +121,7 @@ impl Session {
         self.copy = None;
         self.results.clear();
         if let Some(open) = &mut self.transaction {
-            (open.run, open.pinned) = (None, None);
+            (open.run, open.pinned, open.replaced) = (None, None, None);
         }
         match &mut self.transaction {
             // ROLLBACK TO may need the transaction's whole state.
@@ -167,9 +173,9 @@ impl Session {
 
     /// SET TRANSACTION or SET SESSION CHARACTERISTICS.
     pub(super) fn set_modes(&mut self, modes: TransactionModes, session: bool) -> Result<(), SqlError> {
+        let began = self.transaction.as_ref().is_some_and(|open| open.command > 0);
         if let Some(isolation) = modes.isolation {
             check_isolation(isolation)?;
-            let began = self.transaction.as_ref().is_some_and(|open| open.command > 0);
             if began && !session && self.isolation() != isolation {
                 let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
                 return Err(SqlError::new("25001", message));
@@ -178,6 +184,9 @@ impl Session {
             self.settings().set(name, isolation.name(), !session)?;
         }
         if let Some(read_only) = modes.read_only {
+            if began && !session && !read_only && self.is_read_only() {
+                return Err(SqlError::new("25001", "transaction read-write mode must be set before any query"));
+            }
             let name = if session { "default_transaction_read_only" } else { "transaction_read_only" };
             self.settings().set(name, if read_only { "on" } else { "off" }, !session)?;
         }
@@ -219,13 +228,16 @@ impl Session {
             self.notice("WARNING", "25P01", "there is no transaction in progress");
         }
         let commits = commits && !failed;
+        let modes =
+            chain.then(|| TransactionModes { isolation: Some(self.isolation()), read_only: Some(self.is_read_only()) });
         if commits {
             self.commit().await?;
         } else {
             self.rollback().await;
         }
-        if chain {
+        if let Some(modes) = modes {
             self.open(false);
+            self.set_modes(modes, false)?;
         }
         Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() })
     }
@@ -246,10 +258,11 @@ impl Session {
         self.cursors.hold().await?;
         let Some(open) = &mut self.transaction else { return Ok(()) };
         open.settle();
-        if open.ddl.is_empty() && open.workspace.is_none() && !self.acts_on_commit() {
+        if open.ddl.is_empty() && open.workspace.is_none() && open.deferral.is_empty() && !self.acts_on_commit() {
             return self.end_run(true).await;
         }
         self.end_run(false).await?;
+        Box::pin(self.check_deferred(true, &CancellationToken::new())).await?;
         Box::pin(self.act_on_commit()).await?;
         Box::pin(self.prepare_workspace()).await
     }

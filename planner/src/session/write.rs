@@ -81,11 +81,11 @@ impl Session {
         let table = catalog.target_of_rows(&insert.table)?;
         self.check_unclaimed(&moment.view)?;
         catalog.check_table(&table, privileges(insert))?;
-        let upsert = insert
-            .conflict
-            .as_ref()
-            .map(|of| Upsert::new(of, &table, &self.planning(&catalog), &self.gateway.base, parameters));
+        let upsert = insert.conflict.as_ref().map(|of| Upsert::new(of, &table, self, &catalog, parameters));
         let mut sink = Sink::new(table, moment, upsert.transpose()?, &catalog, cancel);
+        if let Some(open) = &mut self.transaction {
+            open.was_guarded = sink.is_guarded();
+        }
         sink.returned = insert.returning.is_some().then(Vec::new);
         Ok(sink)
     }
@@ -153,7 +153,7 @@ impl Session {
             }
         }
         if let Some(conflict) = &insert.conflict {
-            learn_types(conflict, &table, &planning, &mut known)?;
+            learn_types(conflict, &table, self, catalog, &mut known)?;
         }
         let written = Written { table: &table, rows: RecordBatch::new_empty(table.schema.arrow()), catalog };
         self.describe_returning(insert.returning.as_ref(), written, known)

@@ -9,13 +9,14 @@ use meridian_proto::catalog::Table;
 
 use super::ddl::{identifier, object_name};
 use super::returning::Returning;
+use super::spellings::CONDITION_QUOTE;
 use super::statement::{ConflictTarget, ConflictUpdate, Name, OnConflict, Statement};
 use super::syntax::{parse_expression, parse_query_text, parse_sql};
 use super::tokens::Cursor;
 use crate::error::SqlError;
 
 /// Column that numbers the rows of a joined target table, so that each row is changed only once.
-const ROW_NUMBER: &str = "meridian.row";
+pub(crate) const ROW_NUMBER: &str = "meridian.row";
 
 /// Name of the relation with all stored columns of a target that has hidden ones.
 pub(crate) const STORED: &str = "meridian.stored";
@@ -230,7 +231,7 @@ fn assign(assignment: ast::Assignment, values: &mut Vec<(String, ast::Expr)>) ->
     match assignment.target {
         ast::AssignmentTarget::ColumnName(name) => values.push((column(&name)?, assignment.value)),
         ast::AssignmentTarget::Tuple(names) => {
-            let given = match assignment.value {
+            let given = match as_tuple(assignment.value) {
                 ast::Expr::Tuple(given) if given.len() == names.len() => given,
                 ast::Expr::Tuple(_) => {
                     return Err(SqlError::new("42601", "number of columns does not match number of values"));
@@ -250,11 +251,29 @@ fn assign(assignment: ast::Assignment, values: &mut Vec<(String, ast::Expr)>) ->
     Ok(())
 }
 
-pub(super) fn on_conflict(conflict: ast::OnConflict, shown: String) -> Result<OnConflict, SqlError> {
+/// Spells `ROW(a, b)` as `(a, b)`.
+fn as_tuple(value: ast::Expr) -> ast::Expr {
+    let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = &value else {
+        return value;
+    };
+    let field = |argument: &ast::FunctionArg| match argument {
+        ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(field)) => Some(field.clone()),
+        _ => None,
+    };
+    let fields: Option<Vec<_>> = list.args.iter().map(field).collect();
+    fields.filter(|_| name.to_string().eq_ignore_ascii_case("row")).map_or(value, ast::Expr::Tuple)
+}
+
+pub(super) fn on_conflict(
+    conflict: ast::OnConflict,
+    shown: String,
+    with: Option<ast::With>,
+) -> Result<OnConflict, SqlError> {
     let target = match conflict.conflict_target {
         None => ConflictTarget::Any,
-        Some(ast::ConflictTarget::Columns(columns)) => {
-            ConflictTarget::Columns(columns.iter().map(identifier).collect())
+        Some(ast::ConflictTarget::Columns(mut parts)) => {
+            let condition = parts.pop_if(|last| last.quote_style == Some(CONDITION_QUOTE));
+            ConflictTarget::Parts(parts.into_iter().map(|part| part.value).collect(), condition.map(|of| of.value))
         }
         Some(ast::ConflictTarget::OnConstraint(name)) => ConflictTarget::Constraint(object_name(&name)?.name),
     };
@@ -266,7 +285,7 @@ pub(super) fn on_conflict(conflict: ast::OnConflict, shown: String) -> Result<On
         }
         ast::OnConflictAction::DoUpdate(update) => {
             let values = assignments(update.assignments)?;
-            Some(ConflictUpdate { values, condition: update.selection })
+            Some(ConflictUpdate { with, values, condition: update.selection })
         }
     };
     Ok(OnConflict { target, update, shown })
@@ -326,7 +345,7 @@ pub(super) fn has_query(node: &impl ast::Visit) -> bool {
     }) || ast::visit_relations(node, |_| ControlFlow::Break(())).is_break()
 }
 
-fn any_expression(node: &impl ast::Visit, is_it: impl Fn(&ast::Expr) -> bool) -> bool {
+pub(super) fn any_expression(node: &impl ast::Visit, is_it: impl Fn(&ast::Expr) -> bool) -> bool {
     ast::visit_expressions(node, |expr| if is_it(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         .is_break()
 }

@@ -6,12 +6,12 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{self, ColumnOption, TableConstraint};
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
-use meridian_proto::constraint::{Key, ReferenceAction};
+use meridian_proto::constraint::{Key, ReferenceAction, Timing};
 
 use super::ddl::{bare_text, identifier, object_name};
-use super::statement::Name;
+use super::statement::{Name, Statement};
 use super::syntax::parse_expression;
-use super::tokens::{offset_of, slice, tokenize};
+use super::tokens::{Cursor, offset_of, slice, tokenize};
 use crate::error::SqlError;
 
 /// A constraint as written in a statement, with columns and tables by name.
@@ -34,6 +34,7 @@ pub enum SpecKind {
         columns: Vec<String>,
         on_delete: ReferenceAction,
         on_update: ReferenceAction,
+        timing: Timing,
     },
     /// An index that does not enforce uniqueness.
     Index(String),
@@ -53,6 +54,60 @@ pub(crate) fn columns_in(expr: &ast::Expr) -> BTreeSet<String> {
         ControlFlow::Continue(())
     });
     names
+}
+
+/// Whether the expressions or the condition of a key name a column.
+pub(crate) fn is_computed_from(key: &Key, column: &str) -> bool {
+    key.parts
+        .iter()
+        .chain(&key.condition)
+        .any(|text| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(column)))
+}
+
+/// An expression without the differences between spellings: parentheses, case, table names, and casts to text.
+pub(crate) fn normalized(text: &str) -> Result<ast::Expr, SqlError> {
+    let column = |name: &ast::Ident| ast::Expr::Identifier(ast::Ident::new(identifier(name)));
+    let mut expr = parse_expression(text)?;
+    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
+        match expr {
+            ast::Expr::Nested(inner) | ast::Expr::Cast { expr: inner, data_type: ast::DataType::Text, .. } => {
+                *expr = ast::Expr::clone(inner)
+            }
+            ast::Expr::Identifier(name) => *expr = column(name),
+            ast::Expr::CompoundIdentifier(names) => *expr = column(&names[names.len() - 1]),
+            ast::Expr::Function(call) => call.name = vec![ast::Ident::new(call.name.to_string().to_lowercase())].into(),
+            _ => {}
+        }
+        ControlFlow::Continue(())
+    });
+    Ok(expr)
+}
+
+/// The operands of the ANDs in a normalized condition.
+pub(crate) fn conjuncts(condition: ast::Expr) -> Vec<ast::Expr> {
+    match condition {
+        ast::Expr::BinaryOp { left, op: ast::BinaryOperator::And, right } => {
+            [conjuncts(*left), conjuncts(*right)].concat()
+        }
+        other => vec![other],
+    }
+}
+
+/// Reads `CONSTRAINTS {ALL | name, ...} {DEFERRED | IMMEDIATE}` behind SET.
+pub(super) fn set_constraints(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    let (mut names, mut has_more) = (Vec::new(), !cursor.eat_word("all"));
+    while has_more {
+        let (schema, name) = cursor.qualified()?;
+        names.push(Name { schema, name });
+        has_more = cursor.eat(&Token::Comma);
+    }
+    let defers = cursor.eat_word("deferred");
+    if !defers {
+        cursor.expect_word("immediate")?;
+    }
+    cursor.expect_end()?;
+    Ok(Statement::SetConstraints { names, defers })
 }
 
 /// The text of an expression after a column was renamed.
@@ -144,8 +199,8 @@ fn are_nulls_equal(unique: &ast::UniqueConstraint) -> bool {
     unique.nulls_distinct == ast::NullsDistinctOption::NotDistinct
 }
 
-/// Columns of a key or an index. Expressions are refused.
-pub(super) fn plain_columns(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> {
+/// Columns of a PRIMARY KEY or UNIQUE constraint. Expressions are refused.
+fn plain_columns(columns: &[ast::IndexColumn]) -> Result<Vec<String>, SqlError> {
     let column = |column: &ast::IndexColumn| {
         let refused =
             || SqlError::unsupported(format!("keys over the expression {} are not supported", column.column.expr));
@@ -162,8 +217,16 @@ pub(super) fn plain_column(column: &ast::IndexColumn) -> Option<String> {
 }
 
 fn reference(foreign: &ast::ForeignKeyConstraint) -> Result<SpecKind, SqlError> {
-    check_characteristics(foreign.characteristics.as_ref())?;
-    if foreign.match_kind.as_ref().is_some_and(|kind| !matches!(kind, ast::ConstraintReferenceMatchKind::Simple)) {
+    let is_deferred =
+        foreign.characteristics.as_ref().is_some_and(|of| of.initially == Some(ast::DeferrableInitial::Deferred));
+    let is_deferrable = foreign.characteristics.as_ref().and_then(|of| of.deferrable).unwrap_or(is_deferred);
+    if is_deferred && !is_deferrable {
+        return Err(SqlError::new("42601", "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
+    }
+    // For a single column, all kinds of MATCH mean the same.
+    if foreign.columns.len() > 1
+        && foreign.match_kind.as_ref().is_some_and(|kind| !matches!(kind, ast::ConstraintReferenceMatchKind::Simple))
+    {
         return Err(SqlError::unsupported("MATCH FULL and MATCH PARTIAL are not supported"));
     }
     Ok(SpecKind::Foreign {
@@ -171,6 +234,7 @@ fn reference(foreign: &ast::ForeignKeyConstraint) -> Result<SpecKind, SqlError> 
         columns: foreign.referred_columns.iter().map(identifier).collect(),
         on_delete: action(foreign.on_delete),
         on_update: action(foreign.on_update),
+        timing: Timing { is_deferrable, is_deferred },
     })
 }
 
@@ -184,12 +248,11 @@ fn action(action: Option<ast::ReferentialAction>) -> ReferenceAction {
     }
 }
 
-/// Refuses INITIALLY DEFERRED. We check every constraint at the end of its statement, so a check at COMMIT cannot be
-/// promised.
+/// Refuses INITIALLY DEFERRED, since a key is checked at the end of each statement.
 fn check_characteristics(of: Option<&ast::ConstraintCharacteristics>) -> Result<(), SqlError> {
     match of {
         Some(of) if of.initially == Some(ast::DeferrableInitial::Deferred) => {
-            Err(SqlError::unsupported("constraints that are INITIALLY DEFERRED are not supported"))
+            Err(SqlError::unsupported("keys that are INITIALLY DEFERRED are not supported"))
         }
         _ => Ok(()),
     }

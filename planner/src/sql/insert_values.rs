@@ -177,6 +177,17 @@ impl Values {
         start..self.text.len() as u32
     }
 
+    /// The rows of several executions, each of which has `parameters` parameters. No cell may be an expression.
+    pub(crate) fn repeated(&self, executions: usize, parameters: usize) -> Self {
+        let of_execution = |execution: usize| {
+            self.cells.iter().map(move |cell| match cell {
+                Cell::Parameter(number) => Cell::Parameter(number + execution * parameters),
+                other => other.clone(),
+            })
+        };
+        Self { rows: self.rows * executions, cells: (0..executions).flat_map(of_execution).collect(), ..self.clone() }
+    }
+
     pub(crate) fn cell(&self, row: usize, column: usize) -> &Cell {
         &self.cells[row * self.width + column]
     }

@@ -249,11 +249,17 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             new(name, kind, view.or_replace, view.if_not_exists)
         }
         ast::Statement::CreateSchema { schema_name, if_not_exists, .. } => {
-            let name = match &schema_name {
-                ast::SchemaName::Simple(name) | ast::SchemaName::NamedAuthorization(name, _) => name.clone(),
-                ast::SchemaName::UnnamedAuthorization(role) => ast::ObjectName::from(vec![role.clone()]),
+            let (name, owner) = match schema_name {
+                ast::SchemaName::Simple(name) => (name, None),
+                ast::SchemaName::NamedAuthorization(name, role) => (name, Some(role)),
+                ast::SchemaName::UnnamedAuthorization(role) => (ast::ObjectName::from(vec![role.clone()]), Some(role)),
             };
-            new(object_name(&name)?, NewObject::Schema, false, if_not_exists)
+            let owner = owner.map(|role| match identifier(&role).as_str() {
+                "current_user" | "current_role" => roles::RoleSpec::Current,
+                "session_user" => roles::RoleSpec::Session,
+                name => roles::RoleSpec::Name(name.to_owned()),
+            });
+            new(object_name(&name)?, NewObject::Schema { owner }, false, if_not_exists)
         }
         _ => {
             let what = cursor.rest().get(1).map(|token| token.token.to_string().to_ascii_uppercase());
@@ -429,7 +435,7 @@ fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Ok(Statement::Set { name: "client_encoding".to_owned(), value, local });
     }
     if cursor.is_word("constraints") {
-        return Err(SqlError::unsupported("SET CONSTRAINTS is not supported"));
+        return super::constraints::set_constraints(cursor);
     }
     if cursor.is_word("role") && !cursor.is_word_at(1, "to") {
         cursor.skip(1);

@@ -8,6 +8,9 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 const SEQUENCE_OPTIONS: [Keyword; 6] =
     [Keyword::INCREMENT, Keyword::MINVALUE, Keyword::MAXVALUE, Keyword::START, Keyword::CACHE, Keyword::CYCLE];
 
+/// Quote that marks the condition among the parts of a conflict target.
+pub(super) const CONDITION_QUOTE: char = '[';
+
 pub(super) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
     let mut at = 0;
     while at < tokens.len() {
@@ -27,8 +30,10 @@ pub(super) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
                 sort_options(&mut tokens[at + 3..])
             }
             [Keyword::ON, Keyword::CONFLICT, _] if is(&tokens, at + 2, &Token::LParen) => {
-                drop_index_predicate(&mut tokens, at)
+                quote_conflict_target(&mut tokens, at + 2)
             }
+            // In CREATE INDEX. Without inheritance, ONLY has no effect.
+            [Keyword::ON, Keyword::ONLY, _] => drop(tokens.remove(at + 1)),
             // In MERGE.
             [Keyword::INSERT, Keyword::DEFAULT, Keyword::VALUES] => {
                 let default = tokens.remove(at + 1);
@@ -57,13 +62,35 @@ fn sort_options(tokens: &mut [TokenWithSpan]) {
     tokens[..end].clone_from_slice(&options.concat());
 }
 
-/// Removes the WHERE of `ON CONFLICT (...) WHERE ... DO`. It chooses among partial keys, and every key is whole.
-fn drop_index_predicate(tokens: &mut Vec<TokenWithSpan>, from: usize) {
-    let find = |wanted: Keyword| (from..tokens.len()).find(|at| keyword(&tokens[*at]) == wanted);
-    let predicate = find(Keyword::WHERE).zip(find(Keyword::DO)).filter(|(start, end)| start < end);
-    if let Some((start, end)) = predicate {
-        tokens.drain(start..end);
+/// Turns each part of `ON CONFLICT (part, ...) WHERE condition` into a name with its text, since sqlparser reads only
+/// names there. The condition becomes the last name.
+fn quote_conflict_target(tokens: &mut Vec<TokenWithSpan>, open: usize) {
+    let Some(end) = (open..tokens.len()).find(|at| keyword(&tokens[*at]) == Keyword::DO) else { return };
+    let behind = (open..end).find(|at| keyword(&tokens[*at]) == Keyword::WHERE).unwrap_or(end);
+    if !is(tokens, behind - 1, &Token::RParen) {
+        return;
     }
+    let mut depth = 0;
+    let parts = tokens[open + 1..behind - 1].split(|token| {
+        depth += i32::from(token.token == Token::LParen) - i32::from(token.token == Token::RParen);
+        depth == 0 && token.token == Token::Comma
+    });
+    let mut names: Vec<Token> = parts.map(|part| quoted(part, '"')).collect();
+    names.extend((behind < end).then(|| quoted(&tokens[behind + 1..end], CONDITION_QUOTE)));
+    let list = names.into_iter().flat_map(|name| [Token::Comma, name]).skip(1).chain([Token::RParen]);
+    let span = tokens[open].span;
+    tokens.splice(open + 1..end, list.map(|token| TokenWithSpan::new(token, span)));
+}
+
+fn quoted(tokens: &[TokenWithSpan], quote: char) -> Token {
+    let text = |token: &TokenWithSpan| match &token.token {
+        Token::SingleQuotedString(text) | Token::EscapedStringLiteral(text) => {
+            format!("'{}'", text.replace('\'', "''"))
+        }
+        Token::Word(word) if word.quote_style.is_some() => format!("\"{}\"", word.value.replace('"', "\"\"")),
+        other => other.to_string(),
+    };
+    Token::make_word(&tokens.iter().map(text).collect::<Vec<_>>().join(" "), Some(quote))
 }
 
 fn keyword(token: &TokenWithSpan) -> Keyword {

@@ -118,6 +118,11 @@ pub enum Statement {
     Nothing {
         tag: &'static str,
     },
+    /// SET CONSTRAINTS; without names, ALL.
+    SetConstraints {
+        names: Vec<Name>,
+        defers: bool,
+    },
     /// LOCK TABLE ... IN ACCESS SHARE MODE
     LockTables {
         names: Vec<Name>,
@@ -237,12 +242,14 @@ pub struct OnConflict {
 pub enum ConflictTarget {
     /// A conflict with any key of the table.
     Any,
-    Columns(Vec<String>),
+    /// SQL texts of a key's columns and expressions, and of the WHERE that admits partial keys.
+    Parts(Vec<String>, Option<String>),
     Constraint(String),
 }
 
 #[derive(Clone, Debug)]
 pub struct ConflictUpdate {
+    pub with: Option<ast::With>,
     pub values: Vec<(String, ast::Expr)>,
     pub condition: Option<ast::Expr>,
 }
@@ -370,7 +377,9 @@ pub enum NewObject {
         sequence: Sequence,
         owner: Option<(Name, String)>,
     },
-    Schema,
+    Schema {
+        owner: Option<RoleSpec>,
+    },
     Enum(Vec<String>),
 }
 

@@ -8,8 +8,8 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 
-use super::constraints::{self, ConstraintSpec, SpecKind, plain_column, plain_columns};
-use super::ddl::{identifier, new_column, object_name, stored_type, user_type};
+use super::constraints::{self, ConstraintSpec, SpecKind, plain_column};
+use super::ddl::{bare_text, identifier, new_column, object_name, stored_type, user_type};
 use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
 use super::statement::Name;
@@ -63,6 +63,10 @@ pub enum TableAction {
         is_always: bool,
         sequence: SequenceChange,
     },
+    AlterIdentity {
+        column: String,
+        change: IdentityChange,
+    },
     AddConstraint(ConstraintSpec),
     DropConstraint {
         name: String,
@@ -77,6 +81,13 @@ pub enum TableAction {
         spec: ConstraintSpec,
         if_not_exists: bool,
     },
+}
+
+#[derive(Clone, Debug)]
+pub enum IdentityChange {
+    Drop { if_exists: bool },
+    SetAlways(bool),
+    Restart(SequenceChange),
 }
 
 #[derive(Clone, Debug)]
@@ -113,12 +124,16 @@ pub(super) fn single_action(cursor: &mut Cursor) -> Result<Option<TableAction>, 
         return Ok(Some(TableAction::SetSchema { to: cursor.identifier()? }));
     }
     let words = 1 + usize::from(cursor.is_word_at(1, "column"));
-    if !(cursor.is_word("alter") && cursor.is_word_at(words + 1, "add") && cursor.is_word_at(words + 2, "generated")) {
+    let follows = |form: &[&str]| form.iter().zip(words + 1..).all(|(word, at)| cursor.is_word_at(at, word));
+    let forms: [&[&str]; 4] = [&["add", "generated"], &["set", "generated"], &["drop", "identity"], &["restart"]];
+    if !(cursor.is_word("alter") && forms.into_iter().any(follows)) {
         return Ok(None);
     }
     cursor.skip(words);
     let column = cursor.identifier()?;
-    cursor.skip(2);
+    if !cursor.eat_words(&["add", "generated"]) {
+        return Ok(Some(TableAction::AlterIdentity { column, change: identity_change(cursor)? }));
+    }
     let is_always = cursor.eat_word("always");
     if !((is_always || cursor.eat_words(&["by", "default"])) && cursor.eat_words(&["as", "identity"])) {
         return Err(cursor.error());
@@ -126,6 +141,18 @@ pub(super) fn single_action(cursor: &mut Cursor) -> Result<Option<TableAction>, 
     let options = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
     let sequence = sequence_change(&mut Cursor::new(cursor.text, options))?;
     Ok(Some(TableAction::AddIdentity { column, is_always, sequence }))
+}
+
+fn identity_change(cursor: &mut Cursor) -> Result<IdentityChange, SqlError> {
+    Ok(if cursor.eat_words(&["drop", "identity"]) {
+        IdentityChange::Drop { if_exists: cursor.eat_words(&["if", "exists"]) }
+    } else if cursor.eat_words(&["set", "generated", "always"]) {
+        IdentityChange::SetAlways(true)
+    } else if cursor.eat_words(&["set", "generated", "by", "default"]) {
+        IdentityChange::SetAlways(false)
+    } else {
+        IdentityChange::Restart(sequence_change(cursor)?)
+    })
 }
 
 fn action(operation: AlterTableOperation) -> Result<Vec<TableAction>, SqlError> {
@@ -199,21 +226,21 @@ fn column_action(column: String, operation: AlterColumnOperation) -> Result<Tabl
 /// chunks are sorted by space key and time.
 pub(super) fn create_index(create: ast::CreateIndex) -> Result<TableChange, SqlError> {
     let name = create.name.as_ref().map(object_name).transpose()?.map(|name| name.name);
+    let columns: Vec<String> = create.columns.iter().filter_map(plain_column).collect();
     let kind = if create.unique {
-        if create.predicate.is_some() {
-            return Err(SqlError::unsupported("unique indexes with a condition are not supported"));
-        }
-        SpecKind::Key(Key { is_primary: false, nulls_equal: create.nulls_distinct == Some(false), is_index: true })
+        let parts = create.columns.iter().filter(|_| columns.len() < create.columns.len());
+        SpecKind::Key(Key {
+            is_primary: false,
+            nulls_equal: create.nulls_distinct == Some(false),
+            is_index: true,
+            parts: parts.map(|part| part.column.expr.to_string()).collect(),
+            condition: create.predicate.as_ref().map(bare_text),
+        })
     } else {
         let method = create.using.as_ref().map_or_else(|| "btree".to_owned(), |using| using.to_string().to_lowercase());
         let columns: Vec<String> = create.columns.iter().map(ToString::to_string).collect();
         let condition = create.predicate.as_ref().map_or_else(String::new, |of| format!(" WHERE ({of})"));
         SpecKind::Index(format!("{method} ({}){condition}", columns.join(", ")))
-    };
-    let columns = match &kind {
-        // Columns that stand alone; those in expressions are in the text.
-        SpecKind::Index(_) => create.columns.iter().filter_map(plain_column).collect(),
-        _ => plain_columns(&create.columns)?,
     };
     let spec = ConstraintSpec { name, columns, kind };
     let actions = vec![TableAction::AddIndex { spec, if_not_exists: create.if_not_exists }];

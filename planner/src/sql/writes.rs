@@ -197,11 +197,13 @@ fn insert(mut insert: ast::Insert, with: Option<ast::With>) -> Result<Insert, Sq
     let returning = insert.returning.map(|items| Returning::new(&target, &with, items));
     let source = match insert.source {
         None => InsertSource::Values(Values::try_new(vec![Vec::new()])?),
-        Some(query) => insert_source(query, with)?,
+        Some(query) => insert_source(query, with.clone())?,
     };
     let conflict = match insert.on {
         None => None,
-        Some(ast::OnInsert::OnConflict(conflict)) => Some(change::on_conflict(conflict, identifier(&target.shown))?),
+        Some(ast::OnInsert::OnConflict(conflict)) => {
+            Some(change::on_conflict(conflict, identifier(&target.shown), with)?)
+        }
         Some(_) => return Err(foreign_syntax()),
     };
     Ok(Insert {

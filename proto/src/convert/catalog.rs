@@ -530,12 +530,18 @@ mod tests {
     }
 
     fn constraints() -> Vec<Constraint> {
-        let key = Key { is_primary: true, nulls_equal: false, is_index: false };
+        let key = Key {
+            is_primary: true,
+            parts: vec!["abs(price)".into()],
+            condition: Some("price > 1".into()),
+            ..Key::default()
+        };
         let foreign = ForeignKey {
             table: TableId(16_384),
             columns: vec![ColumnId(1)],
             on_delete: ReferenceAction::Cascade,
             on_update: ReferenceAction::NoAction,
+            timing: crate::constraint::Timing { is_deferrable: true, is_deferred: false },
         };
         let kinds =
             [ConstraintKind::Key(key), ConstraintKind::Check("price > 0".into()), ConstraintKind::Foreign(foreign)];

@@ -1,7 +1,9 @@
 //! Constraints of tables.
 
 use super::{ConvertError, error, narrow, required};
-use crate::constraint::{Constraint, ConstraintKind, ForeignKey, Generated, GeneratedKind, Key, ReferenceAction};
+use crate::constraint::{
+    Constraint, ConstraintKind, ForeignKey, Generated, GeneratedKind, Key, ReferenceAction, Timing,
+};
 use crate::ids::{ColumnId, TableId};
 use crate::wire;
 
@@ -9,8 +11,8 @@ impl From<Constraint> for wire::Constraint {
     fn from(constraint: Constraint) -> Self {
         use wire::constraint::Kind as Wire;
         let kind = match constraint.kind {
-            ConstraintKind::Key(Key { is_primary, nulls_equal, is_index }) => {
-                Wire::Key(wire::KeyConstraint { is_primary, nulls_equal, is_index })
+            ConstraintKind::Key(Key { is_primary, nulls_equal, is_index, parts, condition }) => {
+                Wire::Key(wire::KeyConstraint { is_primary, nulls_equal, is_index, parts, condition })
             }
             ConstraintKind::Check(condition) => Wire::Check(condition),
             ConstraintKind::Index(definition) => Wire::Index(definition),
@@ -19,6 +21,8 @@ impl From<Constraint> for wire::Constraint {
                 columns: raw_columns(&foreign.columns),
                 on_delete: wire::ReferenceAction::from(foreign.on_delete).into(),
                 on_update: wire::ReferenceAction::from(foreign.on_update).into(),
+                is_deferrable: foreign.timing.is_deferrable,
+                is_deferred: foreign.timing.is_deferred,
             }),
         };
         Self { oid: constraint.oid, name: constraint.name, columns: raw_columns(&constraint.columns), kind: Some(kind) }
@@ -35,12 +39,15 @@ impl TryFrom<wire::Constraint> for Constraint {
                 is_primary: key.is_primary,
                 nulls_equal: key.nulls_equal,
                 is_index: key.is_index,
+                parts: key.parts,
+                condition: key.condition,
             }),
             Wire::Check(condition) => ConstraintKind::Check(condition),
             Wire::Index(definition) => ConstraintKind::Index(definition),
             Wire::ForeignKey(foreign) => ConstraintKind::Foreign(ForeignKey {
                 on_delete: action(foreign.on_delete)?,
                 on_update: action(foreign.on_update)?,
+                timing: Timing { is_deferrable: foreign.is_deferrable, is_deferred: foreign.is_deferred },
                 table: TableId(foreign.table),
                 columns: columns(foreign.columns)?,
             }),

@@ -34,6 +34,11 @@ fn psycopg_does_what_an_application_does() {
 }
 
 #[test]
+fn pipelined_inserts_are_answered_one_by_one() {
+    check_script(include_str!("clients/batches_test.py"));
+}
+
+#[test]
 fn drivers_read_the_catalogs_and_use_cursors_and_savepoints() {
     check_script(DRIVERS_SCRIPT);
 }

@@ -103,3 +103,40 @@ async fn repeatable_read_does_not_write_over_rows_that_it_cannot_see() {
         sql.run("ROLLBACK").await;
     }
 }
+
+#[tokio::test]
+async fn upserts_wait_for_changed_rows_but_not_for_references() {
+    let node = Node::start();
+    let (sql, other) = (node.connect().await, node.connect().await);
+    sql.run(
+        "CREATE TABLE d (k int PRIMARY KEY, n int); CREATE TABLE r (k int REFERENCES d); INSERT INTO d VALUES (1, 0)",
+    )
+    .await;
+    let refer = "INSERT INTO d VALUES (1) ON CONFLICT DO NOTHING; INSERT INTO r VALUES (1)";
+    sql.run(&format!("BEGIN; {refer}")).await;
+    other.run("SET lock_timeout = 50").await;
+    other.run(&format!("{refer}; INSERT INTO d VALUES (1) ON CONFLICT (k) DO UPDATE SET n = 1")).await;
+    assert_eq!(other.fail("DELETE FROM d").await.0, "55P03");
+    sql.run("UPDATE d SET n = 2").await;
+    assert_eq!(
+        other.fail("INSERT INTO d VALUES (1) ON CONFLICT (k) DO UPDATE SET n = 3 WHERE d.n = 2").await.0,
+        "55P03"
+    );
+}
+
+#[tokio::test]
+async fn a_table_whose_rows_are_all_replaced_keeps_its_size() {
+    let node = Node::start_with(&["--set", "data.history=1s"]);
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE t (time int NOT NULL, v float8); SELECT create_hypertable('t', 'time', chunk_time_interval => 10000)").await;
+    sql.run(
+        "INSERT INTO t SELECT n, random() FROM generate_series(1, 5000) n; ALTER TABLE t SET (timescaledb.compress)",
+    )
+    .await;
+    sql.run("SELECT compress_chunk(c) FROM show_chunks('t') c").await;
+    let size = sql.one("SELECT hypertable_size('t')").await;
+    for _ in 0..3 {
+        sql.run("UPDATE t SET v = random()").await;
+    }
+    sql.wait_for(&format!("SELECT hypertable_size('t') < 1.5 * {size}, count(*) FROM t"), &["t|5000"]).await;
+}

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, ReferenceAction};
+use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::{ColumnId, TableId};
 
 use super::information_schema::yes_or_no;
@@ -39,7 +39,9 @@ pub(super) fn information(catalog: &StatementCatalog, view: &str) -> Option<Vec<
     let database = catalog.database.as_str();
     Some(match view {
         "table_constraints" => {
-            let not_null = |(table, name): (&Table, String)| constraint_of_table(database, table, &name, "CHECK");
+            let not_null = |(table, name): (&Table, String)| {
+                constraint_of_table(database, table, &name, "CHECK", Timing::default())
+            };
             let mut rows = each(catalog, |held| table_constraint(database, held).into_iter().collect());
             rows.extend(not_nulls(catalog, |table, name, _| not_null((table, name))));
             rows
@@ -75,7 +77,7 @@ pub(super) fn definition(catalog: &StatementCatalog, oid: u32) -> Option<String>
 pub(super) fn index_definition(catalog: &StatementCatalog, oid: u32, column: usize) -> Option<String> {
     found(catalog, oid, |held| match column {
         0 => held.index_definition(),
-        number => held.column_names(&held.constraint.columns).into_iter().nth(number - 1),
+        number => held.parts().into_iter().nth(number - 1),
     })
 }
 
@@ -120,6 +122,12 @@ impl Held<'_> {
         names(self.table, columns).iter().map(|name| quote_identifier(name)).collect()
     }
 
+    /// The columns and expressions of an index, as SQL.
+    fn parts(&self) -> Vec<String> {
+        let key = self.constraint.key().filter(|key| !key.parts.is_empty());
+        key.map_or_else(|| self.column_names(&self.constraint.columns), |key| key.parts.clone())
+    }
+
     /// The key that a reference points to.
     fn referred_key(&self, foreign: &ForeignKey) -> Option<(&Table, &Constraint)> {
         let other = self.other(foreign.table)?;
@@ -150,6 +158,8 @@ impl Held<'_> {
                         text.push_str(&format!(" ON {event} {}", action_words(action)));
                     }
                 }
+                text.extend(foreign.timing.is_deferrable.then_some(" DEFERRABLE"));
+                text.extend(foreign.timing.is_deferred.then_some(" INITIALLY DEFERRED"));
                 text
             }
             ConstraintKind::Index(_) => return None,
@@ -161,8 +171,9 @@ impl Held<'_> {
         let columns = match &self.constraint.kind {
             ConstraintKind::Index(text) => text.clone(),
             ConstraintKind::Key(key) => {
-                let columns = self.column_names(&self.constraint.columns).join(", ");
-                format!("btree ({columns}){}", if key.nulls_equal { " NULLS NOT DISTINCT" } else { "" })
+                let nulls = if key.nulls_equal { " NULLS NOT DISTINCT" } else { "" };
+                let condition = key.condition.as_ref().map_or_else(String::new, |text| format!(" WHERE ({text})"));
+                format!("btree ({}){nulls}{condition}", self.parts().join(", "))
             }
             _ => return None,
         };
@@ -231,6 +242,8 @@ fn constraint_row(held: &Held, schema: u32) -> Option<Named> {
                 ("confrelid", foreign.table.0.into()),
                 ("confupdtype", action_letter(foreign.on_update).into()),
                 ("confdeltype", action_letter(foreign.on_delete).into()),
+                ("condeferrable", foreign.timing.is_deferrable.into()),
+                ("condeferred", foreign.timing.is_deferred.into()),
                 ("confmatchtype", "s".into()),
                 ("confkey", key.map_or(Value::Null, |(other, _)| places(other, &foreign.columns))),
             ]);
@@ -252,7 +265,14 @@ fn index_row(held: &Held, _schema: u32) -> Option<Named> {
         return None;
     }
     let key = constraint.key();
-    let count = constraint.columns.len();
+    let count = held.parts().len();
+    // An expression has the place 0.
+    let place = |part: &String| {
+        let is_named = |name: &String| *part == *name || *part == format!("\"{name}\"");
+        table.schema.columns.iter().position(|column| is_named(&column.name)).map_or(0, |place| place as i64 + 1)
+    };
+    let computed =
+        key.filter(|key| !key.parts.is_empty()).map(|key| Value::Numbers(key.parts.iter().map(place).collect()));
     let zeros = || Value::Numbers(vec![0; count]);
     Some(vec![
         ("indexrelid", constraint.oid.into()),
@@ -266,7 +286,8 @@ fn index_row(held: &Held, _schema: u32) -> Option<Named> {
         ("indisvalid", true.into()),
         ("indisready", true.into()),
         ("indislive", true.into()),
-        ("indkey", places(table, &constraint.columns)),
+        ("indkey", computed.unwrap_or_else(|| places(table, &constraint.columns))),
+        ("indpred", key.and_then(|key| key.condition.as_deref()).map_or(Value::Null, Value::from)),
         ("indcollation", zeros()),
         ("indclass", zeros()),
         ("indoption", zeros()),
@@ -299,13 +320,13 @@ fn of_table(database: &str, table: &Table) -> Named {
     ]
 }
 
-fn constraint_of_table(database: &str, table: &Table, name: &str, kind: &str) -> Named {
+fn constraint_of_table(database: &str, table: &Table, name: &str, kind: &str, timing: Timing) -> Named {
     let mut row = named(database, table, name);
     row.extend(of_table(database, table));
     row.extend([
         ("constraint_type", kind.into()),
-        ("is_deferrable", "NO".into()),
-        ("initially_deferred", "NO".into()),
+        ("is_deferrable", yes_or_no(timing.is_deferrable).into()),
+        ("initially_deferred", yes_or_no(timing.is_deferred).into()),
         ("enforced", "YES".into()),
     ]);
     row
@@ -320,7 +341,8 @@ fn table_constraint(database: &str, held: &Held) -> Option<Named> {
         ConstraintKind::Foreign(_) => "FOREIGN KEY",
         ConstraintKind::Index(_) => return None,
     };
-    let mut row = constraint_of_table(database, held.table, &held.constraint.name, kind);
+    let timing = held.constraint.foreign().map(|foreign| foreign.timing).unwrap_or_default();
+    let mut row = constraint_of_table(database, held.table, &held.constraint.name, kind, timing);
     if let Some(key) = held.constraint.key().filter(|key| !key.is_primary) {
         row.push(("nulls_distinct", yes_or_no(!key.nulls_equal).into()));
     }

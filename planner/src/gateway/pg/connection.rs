@@ -43,6 +43,8 @@ pub struct Connection<'a> {
     pub(super) skip_until_sync: bool,
     /// Whether pipelined statements have opened an implicit transaction, which Sync ends.
     pub(super) implicit: bool,
+    /// Most executions in the next batch of a pipeline.
+    pub(super) batch_max: usize,
     /// Time limit for the next request. Only set while the client is idle.
     idle: Option<IdleLimit>,
     /// Keepalive settings of the socket; `None` if it has none.
@@ -71,6 +73,7 @@ pub async fn serve(door: &Arc<Door>, wire: &mut Wire, peer: SocketAddr) -> Resul
         kept: HashMap::new(),
         skip_until_sync: false,
         implicit: false,
+        batch_max: usize::MAX,
         idle: None,
         keepalive,
     };
@@ -160,7 +163,10 @@ impl Connection<'_> {
             Request::Parse { name, sql, oids } => {
                 self.parse(name, &sql, oids, held).await.map_err(|failure| located(failure, &sql))
             }
-            Request::Bind(bind) => self.bind(bind, held),
+            Request::Bind(bind) => match self.batch_from(&bind) {
+                Some(batch) if Box::pin(self.execute_batch(&batch)).await? => Ok(()),
+                _ => self.bind(bind, held),
+            },
             Request::Describe(target) => self.describe(&target),
             Request::Close(target) => self.close_target(&target),
             Request::Execute { portal, rows_max } => self.execute(&portal, rows_max).await,

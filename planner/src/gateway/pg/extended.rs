@@ -82,7 +82,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    fn find(&self, name: &str) -> Result<Saved, SqlError> {
+    pub(super) fn find(&self, name: &str) -> Result<Saved, SqlError> {
         if name.is_empty() {
             let missing = || SqlError::new("26000", "unnamed prepared statement does not exist");
             return self.unnamed.clone().ok_or_else(missing);
@@ -117,7 +117,7 @@ impl Connection<'_> {
         Ok(())
     }
 
-    fn read_parameters(&self, saved: &Saved, bind: &Bind) -> Result<Vec<ScalarValue>, SqlError> {
+    pub(super) fn read_parameters(&self, saved: &Saved, bind: &Bind) -> Result<Vec<ScalarValue>, SqlError> {
         let types = saved.prepared.as_ref().map_or(&[][..], |prepared| &prepared.parameters);
         let (given, wanted) = (bind.parameters.len(), types.len().max(saved.oids.len()));
         let binary = resolve_formats(&bind.formats, given)?.ok_or_else(|| {

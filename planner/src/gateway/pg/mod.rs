@@ -25,6 +25,7 @@ mod idle;
 mod keepalive;
 mod parameters;
 mod peer;
+mod pipeline;
 mod recode;
 mod rows;
 mod sasl;

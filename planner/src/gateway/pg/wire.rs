@@ -185,6 +185,16 @@ impl Wire {
         self.rest == 0 && self.input.first() == Some(&b'S')
     }
 
+    /// The received bytes from the start of the next message on.
+    pub fn ahead(&self) -> &[u8] {
+        if self.rest == 0 { &self.input } else { &[] }
+    }
+
+    /// Consumes whole messages that were read from [`Self::ahead`].
+    pub fn consume(&mut self, bytes: usize) {
+        self.input.advance(bytes);
+    }
+
     /// Reads `count` bytes during the start-up, whose packets have no kind.
     pub async fn take_exact(&mut self, count: usize) -> Result<Bytes, Ended> {
         while self.input.len() < count {

@@ -1,21 +1,23 @@
 //! Foreign keys. Inserted rows must refer to existing rows. Rows that refer to deleted rows prevent the deletion, or
 //! are deleted or changed with them.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::HashMap;
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, RecordBatch, new_null_array};
-use arrow::compute::{cast, filter, filter_record_batch, take};
+use arrow::compute::{cast, concat_batches, filter, filter_record_batch, take};
+use futures::TryStreamExt;
 use meridian_client::cluster::Lock;
 use meridian_client::cluster::transaction::StatementStamp;
 use meridian_pgtypes::Format;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction};
+use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::key_hash::key_hashes;
 use meridian_proto::{SqlType, Ts};
 
-use super::keys::key_text;
-use super::{Hashes, Keeper, Watch};
+use super::deferral::Dangling;
+use super::unique::key_text;
+use super::{Hashes, Keeper, Now, as_referenced};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::session::constraints::referring;
@@ -27,6 +29,8 @@ use crate::stream::cancellable;
 /// A foreign key, with its columns in the order of the key that it refers to.
 struct Reference {
     name: String,
+    oid: u32,
+    timing: Timing,
     /// Positions of the columns in the referring table.
     positions: Vec<usize>,
     /// Positions of the columns in the referenced table.
@@ -40,6 +44,8 @@ impl Reference {
         let key = other.constraints.iter().find(|key| key.is_key_of(&foreign.columns))?;
         let mut made = Self {
             name: constraint.name.clone(),
+            oid: constraint.oid,
+            timing: foreign.timing,
             positions: Vec::new(),
             referred: Vec::new(),
             types: Vec::new(),
@@ -54,7 +60,7 @@ impl Reference {
         Some(made)
     }
 
-    /// The referenced values, in the types of the key.
+    /// The referenced values, in the types of the key. A value that does not fit becomes NULL.
     fn values(&self, rows: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
         let value = |(position, sql_type): (&usize, &SqlType)| cast(rows.column(*position), &sql_type.arrow());
         Ok(self.positions.iter().zip(&self.types).map(value).collect::<Result<_, _>>()?)
@@ -69,9 +75,67 @@ impl Reference {
         self.hashes(&self.values(rows)?)
     }
 
+    fn keys(&self, rows: &RecordBatch) -> Vec<ArrayRef> {
+        self.referred.iter().map(|position| Arc::clone(rows.column(*position))).collect()
+    }
+
     fn hashes_of_keys(&self, rows: &RecordBatch) -> Result<Vec<Option<u128>>, SqlError> {
-        let keys: Vec<ArrayRef> = self.referred.iter().map(|position| Arc::clone(rows.column(*position))).collect();
-        self.hashes(&keys)
+        self.hashes(&self.keys(rows))
+    }
+
+    /// The keys among `values` whose hashes are wanted.
+    fn select(&self, values: &[ArrayRef], mut is_wanted: impl FnMut(u128) -> bool) -> Result<Vec<ArrayRef>, SqlError> {
+        let kept: BooleanArray =
+            self.hashes(values)?.into_iter().map(|hash| Some(hash.is_some_and(&mut is_wanted))).collect();
+        Ok(values.iter().map(|values| filter(values, &kept)).collect::<Result<_, _>>()?)
+    }
+
+    fn dangling(&self, referring: &Table, values: Vec<ArrayRef>, was_deleted: bool) -> Dangling {
+        Dangling { table: referring.id, constraint: self.oid, timing: self.timing, values, was_deleted }
+    }
+
+    /// Refuses a row whose value lies beyond the type of the key, such as a large bigint that refers to an integer.
+    fn check_fits(
+        &self,
+        referring: &Table,
+        referenced: &Table,
+        rows: &RecordBatch,
+        values: &[ArrayRef],
+        format: &Format,
+    ) -> Result<(), SqlError> {
+        let given = || self.positions.iter().map(|position| rows.column(*position));
+        if given().zip(values).all(|(given, values)| given.null_count() == values.null_count()) {
+            return Ok(());
+        }
+        let is_lost = |row: &usize| given().all(|of| of.is_valid(*row)) && values.iter().any(|of| of.is_null(*row));
+        let Some(row) = (0..rows.num_rows()).find(is_lost) else { return Ok(()) };
+        let columns = self.positions.iter().map(|position| &referring.schema.columns[*position]);
+        let key =
+            key_text(columns.zip(given()).map(|(of, values)| (of.name.as_str(), &of.sql_type, values)), row, format);
+        Err(self.error(referring, referenced, &key, false))
+    }
+
+    /// The error for the first of these keys.
+    fn violated(&self, referring: &Table, referenced: &Table, keys: &Dangling, format: &Format) -> SqlError {
+        let (table, positions) =
+            if keys.was_deleted { (referenced, &self.referred) } else { (referring, &self.positions) };
+        let parts = positions.iter().zip(&self.types).zip(&keys.values);
+        let key =
+            key_text(parts.map(|((at, of), values)| (table.schema.columns[*at].name.as_str(), of, values)), 0, format);
+        self.error(referring, referenced, &key, keys.was_deleted)
+    }
+
+    fn error(&self, referring: &Table, referenced: &Table, key: &str, was_deleted: bool) -> SqlError {
+        let table = if was_deleted { referenced } else { referring };
+        let violates = format!("on table \"{}\" violates foreign key constraint \"{}\"", table.name, self.name);
+        let error = if was_deleted {
+            SqlError::new("23503", format!("update or delete {violates} on table \"{}\"", referring.name))
+                .with_detail(format!("{key} is still referenced from table \"{}\".", referring.name))
+        } else {
+            SqlError::new("23503", format!("insert or update {violates}"))
+                .with_detail(format!("{key} is not present in table \"{}\".", referenced.name))
+        };
+        error.about(referring, Some(&self.name))
     }
 }
 
@@ -100,37 +164,72 @@ impl Keeper {
                 let message = format!("the table that \"{}\" points to was changed", constraint.name);
                 return Err(SqlError::new("40001", message));
             };
-            let mut known: HashSet<u128> = reference.hashes_of_pointing(gone)?.into_iter().flatten().collect();
+            let values = reference.values(come)?;
+            reference.check_fits(table, &other, come, &values, format)?;
+            let mut known: Hashes = reference.hashes_of_pointing(gone)?.into_iter().flatten().collect();
             if foreign.table == table.id {
                 known.extend(reference.hashes_of_keys(come)?.into_iter().flatten());
             }
-            let values = reference.values(come)?;
-            let hashes = reference.hashes(&values)?;
-            let mut missing = Hashes::default();
-            let mut is_first =
-                |hash: u128| !known.contains(&hash) && !self.referenced.contains(&hash) && missing.insert(hash);
-            let is_wanted: BooleanArray = hashes.iter().map(|hash| Some(hash.is_some_and(&mut is_first))).collect();
-            if is_wanted.true_count() == 0 {
-                continue;
-            }
-            self.lock_referred(&other, &missing).await?;
-            let now = self.now().await?;
-            let values = values.iter().map(|values| filter(values, &is_wanted)).collect::<Result<Vec<_>, _>>()?;
-            let there = self.rows_with(&now, &other, &reference.referred, &values).await?;
-            self.referenced
-                .extend(reference.hashes_of_keys(&there)?.into_iter().flatten().filter(|hash| missing.remove(hash)));
-            let is_missing = |hash: &Option<u128>| hash.is_some_and(|hash| missing.contains(&hash));
-            if let Some(row) = hashes.iter().position(is_missing) {
-                let message = format!(
-                    "insert or update on table \"{}\" violates foreign key constraint \"{}\"",
-                    table.name, reference.name
-                );
-                let key = key_text(table, &reference.positions, come, row, format, str::to_owned);
-                let detail = format!("{key} is not present in table \"{}\".", other.name);
-                return Err(SqlError::new("23503", message).with_detail(detail).about(table, Some(&reference.name)));
+            let values = reference.select(&values, |hash| !self.referenced.contains(&hash) && known.insert(hash))?;
+            let keys = reference.dangling(table, self.missing(&other, &reference, values).await?, false);
+            if !keys.values[0].is_empty() && !self.defer(&keys) {
+                return Err(reference.violated(table, &other, &keys, format));
             }
         }
         Ok(())
+    }
+
+    fn defer(&mut self, keys: &Dangling) -> bool {
+        self.deferral.as_mut().is_some_and(|deferral| deferral.defer(keys.clone(), self.replaced.is_some()))
+    }
+
+    /// Fails if one of the keys is still missing and still referred to.
+    pub(super) async fn check_dangling(&mut self, keys: &Dangling) -> Result<(), SqlError> {
+        let resolved = self.catalog.table(keys.table).and_then(|table| {
+            let constraint = table.constraints.iter().find(|of| of.oid == keys.constraint)?;
+            let other = self.catalog.table(constraint.foreign()?.table)?;
+            Some((Reference::new(&table, constraint, constraint.foreign()?, &other)?, Arc::clone(&table), other))
+        });
+        // The transaction may have dropped the constraint, or changed the type of its columns.
+        let Some((reference, table, other)) = resolved else { return Ok(()) };
+        let values = keys
+            .values
+            .iter()
+            .zip(&reference.types)
+            .map(|(values, of)| cast(values, &of.arrow()))
+            .collect::<Result<_, _>>()?;
+        let missing = self.missing(&other, &reference, values).await?;
+        if missing[0].is_empty() {
+            return Ok(());
+        }
+        let now = self.now().await?;
+        let pointing = self.pointing(&now, &table, &reference, &missing, true).await?;
+        if pointing.num_rows() == 0 {
+            return Ok(());
+        }
+        let left = reference.dangling(&table, reference.values(&pointing)?, keys.was_deleted);
+        Err(reference.violated(&table, &other, &left, &self.environment.format))
+    }
+
+    /// Locks keys of a referenced table, and returns those that it lacks.
+    async fn missing(
+        &mut self,
+        table: &Arc<Table>,
+        reference: &Reference,
+        values: Vec<ArrayRef>,
+    ) -> Result<Vec<ArrayRef>, SqlError> {
+        if values[0].is_empty() {
+            return Ok(values);
+        }
+        let mut missing: Hashes = reference.hashes(&values)?.into_iter().flatten().collect();
+        self.lock_referred(table, &missing).await?;
+        let now = self.now().await?;
+        let mut batches = self.search(&now, table, &reference.referred, &values, true)?;
+        while let Some(keys) = batches.try_next().await? {
+            self.referenced
+                .extend(reference.hashes(keys.columns())?.into_iter().flatten().filter(|hash| missing.remove(hash)));
+        }
+        reference.select(&values, |hash| missing.contains(&hash))
     }
 
     /// Locks referenced keys, so that they exist until the end of the transaction.
@@ -138,7 +237,7 @@ impl Keeper {
         // A referenced table has one chunk, or none yet.
         let chunk = self.gateway.cluster.catalog.current().chunks_of(table.id).next().map(|chunk| chunk.id);
         let Some(chunk) = chunk else { return Ok(()) };
-        let lock = Lock { shared: hashes.iter().map(|hash| *hash as u64).collect(), ..Lock::default() };
+        let lock = Lock { shared: hashes.iter().map(|hash| as_referenced(*hash) as u64).collect(), ..Lock::default() };
         cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await.map(drop)
     }
 
@@ -179,7 +278,8 @@ impl Keeper {
         is_all: bool,
     ) -> Result<(), SqlError> {
         self.lock_rows(table, gone, moment).await?;
-        if let Some(watch) = Watch::new(table) {
+        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, gone, false))?;
+        if let Some(watch) = self.watch(table)? {
             self.check_keys_of_change(&watch, table, gone, come).await?;
         }
         let stamp = StatementStamp { command: self.command, ..moment.stamp() };
@@ -219,10 +319,10 @@ impl Keeper {
         if lost.is_empty() {
             return Ok(None);
         }
-        let is_lost: BooleanArray =
-            old.iter().map(|hash| Some(hash.is_some_and(|hash| lost.contains_key(&hash)))).collect();
+        let keys = reference.select(&reference.keys(gone), |hash| lost.contains_key(&hash))?;
         let now = self.now().await?;
-        let pointing = self.pointing(&now, other, reference, gone, &is_lost, &lost).await?;
+        let refuses = matches!(action, ReferenceAction::NoAction | ReferenceAction::Restrict);
+        let pointing = self.pointing(&now, other, reference, &keys, refuses).await?;
         if pointing.num_rows() == 0 {
             return Ok(None);
         }
@@ -231,36 +331,49 @@ impl Keeper {
             ReferenceAction::Cascade if come.num_rows() == 0 => pointing.slice(0, 0),
             _ => self.repointed(action, other, reference, &pointing, come, &lost)?,
         };
-        if action != ReferenceAction::Cascade
-            && reference.hashes_of_pointing(&changed)?.iter().flatten().any(|hash| lost.contains_key(hash))
-        {
-            return Err(still_referenced(table, other, reference, gone, &changed, &lost, &self.environment.format)?);
+        let left = reference.select(&reference.values(&changed)?, |hash| lost.contains_key(&hash))?;
+        if action != ReferenceAction::Cascade && !left[0].is_empty() {
+            if action == ReferenceAction::NoAction && self.defer(&reference.dangling(other, keys, true)) {
+                return Ok(None);
+            }
+            return Err(reference.violated(
+                other,
+                table,
+                &reference.dangling(other, left, true),
+                &self.environment.format,
+            ));
         }
         self.replace(other, &pointing, &changed, &now.moment, false).await?;
+        self.replaced.iter_mut().try_for_each(|replaced| replaced.note(other, &pointing, changed.num_rows() > 0))?;
         self.command.0 += 1;
         Ok(Some((pointing, changed)))
     }
 
-    /// Rows that refer to deleted keys.
+    /// Rows that refer to these keys. `wants_any`: the search ends with the first rows that it finds.
     async fn pointing(
-        &mut self,
-        now: &super::Now,
+        &self,
+        now: &Now,
         table: &Arc<Table>,
         reference: &Reference,
-        gone: &RecordBatch,
-        is_lost: &BooleanArray,
-        lost: &HashMap<u128, usize>,
+        keys: &[ArrayRef],
+        wants_any: bool,
     ) -> Result<RecordBatch, SqlError> {
+        let wanted: Hashes = reference.hashes(keys)?.into_iter().flatten().collect();
         let mut values = Vec::new();
-        for (referred, position) in reference.referred.iter().zip(&reference.positions) {
-            let wanted = table.schema.columns[*position].sql_type.arrow();
-            values.push(cast(&filter(gone.column(*referred), is_lost)?, &wanted)?);
+        for (keys, position) in keys.iter().zip(&reference.positions) {
+            values.push(cast(keys, &table.schema.columns[*position].sql_type.arrow())?);
         }
-        let there = self.rows_with(now, table, &reference.positions, &values).await?;
-        let points = reference.hashes_of_pointing(&there)?;
-        let chosen: BooleanArray =
-            points.iter().map(|hash| Some(hash.is_some_and(|hash| lost.contains_key(&hash)))).collect();
-        Ok(filter_record_batch(&there, &chosen)?)
+        let (mut batches, mut found) = (self.search(now, table, &reference.positions, &values, false)?, Vec::new());
+        while let Some(batch) = batches.try_next().await? {
+            let points = reference.hashes_of_pointing(&batch)?;
+            let chosen: BooleanArray =
+                points.iter().map(|hash| Some(hash.is_some_and(|hash| wanted.contains(&hash)))).collect();
+            found.push(filter_record_batch(&batch, &chosen)?);
+            if wants_any && chosen.true_count() > 0 {
+                break;
+            }
+        }
+        Ok(concat_batches(&table.schema.arrow(), &found)?)
     }
 
     /// The referring rows with new values in their foreign key.
@@ -294,23 +407,4 @@ impl Keeper {
         let given: Vec<ArrayRef> = given.into_iter().map(|position| Arc::clone(&columns[position])).collect();
         maker.complete(&given, rows)
     }
-}
-
-fn still_referenced(
-    table: &Table,
-    other: &Table,
-    reference: &Reference,
-    gone: &RecordBatch,
-    pointing: &RecordBatch,
-    lost: &HashMap<u128, usize>,
-    format: &Format,
-) -> Result<SqlError, SqlError> {
-    let message = format!(
-        "update or delete on table \"{}\" violates foreign key constraint \"{}\" on table \"{}\"",
-        table.name, reference.name, other.name
-    );
-    let row = reference.hashes_of_pointing(pointing)?.into_iter().flatten().find_map(|hash| lost.get(&hash).copied());
-    let key = key_text(table, &reference.referred, gone, row.unwrap_or_default(), format, str::to_owned);
-    let detail = format!("{key} is still referenced from table \"{}\".", other.name);
-    Ok(SqlError::new("23503", message).with_detail(detail).about(other, Some(&reference.name)))
 }

@@ -3,38 +3,37 @@
 use std::collections::{BTreeMap, HashMap, HashSet};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, BooleanArray, RecordBatch, UInt32Array};
+use arrow::array::{BooleanArray, RecordBatch, UInt32Array};
 use arrow::compute::{concat_batches, filter, filter_record_batch, interleave_record_batch, take_record_batch};
-use meridian_hyperfunctions::quote_identifier;
-use meridian_pgtypes::{Format, to_text};
-use meridian_proto::SqlType;
+use datafusion::execution::SessionState;
+use futures::TryStreamExt;
+use meridian_pgtypes::Format;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::{Constraint, Key};
-use meridian_proto::key_hash::key_hashes;
+use meridian_proto::key_hash::Prehashed;
 
+use super::unique::{RowKeys, UniqueKey};
 use super::upsert::twice;
-use super::{Keeper, Now, Upsert};
+use super::{Keeper, Now, Upsert, as_referenced};
 use crate::error::SqlError;
+use crate::session::constraints::keys_of;
 use crate::session::transaction::Moment;
+use crate::sql::plan::Planning;
 
 /// Maximum number of keys that a statement remembers of its own rows. Beyond that, its own rows are looked up like
 /// others.
 const REMEMBERED_MAX: usize = 1 << 20;
 
 /// A set of keys by their hashes, which are not hashed again.
-pub(in crate::session) type Hashes = HashSet<u128, std::hash::BuildHasherDefault<LowBits>>;
+pub(in crate::session) type Hashes = HashSet<u128, Prehashed>;
 
-#[derive(Default)]
-pub(in crate::session) struct LowBits(u64);
-
-impl std::hash::Hasher for LowBits {
-    fn finish(&self) -> u64 {
-        self.0
-    }
-
-    fn write(&mut self, bytes: &[u8]) {
-        self.0 = bytes.first_chunk().map_or(0, |low| u64::from_le_bytes(*low));
-    }
+/// The result of checking new rows against the keys.
+pub(in crate::session) struct Admitted {
+    /// Rows to insert.
+    pub new: RecordBatch,
+    /// Inserted and updated rows, in the order in which they were offered.
+    pub written: RecordBatch,
+    /// For each offered row, whether it is among those.
+    pub is_written: Vec<bool>,
 }
 
 /// The fate of new rows, as far as the first one that is refused.
@@ -52,100 +51,55 @@ struct Verdict {
 
 /// The keys of a table, and the values that the current statement has written.
 pub(in crate::session) struct Watch {
-    keys: Vec<WatchedKey>,
-}
-
-struct WatchedKey {
-    name: String,
-    seed: u64,
-    nulls_equal: bool,
-    positions: Vec<usize>,
-    seen: Hashes,
+    keys: Vec<UniqueKey>,
+    /// The written values of each key.
+    seen: Vec<Hashes>,
 }
 
 /// Existing rows, found by the hashes of their keys.
 struct Holders {
+    /// The rows, if they were asked for.
     rows: RecordBatch,
-    by_hash: HashMap<u128, usize>,
-}
-
-impl WatchedKey {
-    fn new(table: &Table, constraint: &Constraint, key: &Key) -> Self {
-        Self {
-            name: constraint.name.clone(),
-            seed: constraint.oid.into(),
-            nulls_equal: key.nulls_equal,
-            positions: constraint.columns.iter().filter_map(|id| table.schema.position_of(*id)).collect(),
-            seen: Hashes::default(),
-        }
-    }
-
-    fn hashes(&self, table: &Table, rows: &RecordBatch) -> Result<Vec<Option<u128>>, SqlError> {
-        let column = |position: &usize| -> (ArrayRef, &SqlType) {
-            (Arc::clone(rows.column(*position)), &table.schema.columns[*position].sql_type)
-        };
-        let columns: Vec<_> = self.positions.iter().map(column).collect();
-        Ok(key_hashes(&columns, self.nulls_equal, self.seed)?)
-    }
-
-    fn violated(&self, table: &Table, rows: &RecordBatch, row: usize, format: &Format) -> SqlError {
-        let message = format!("duplicate key value violates unique constraint \"{}\"", self.name);
-        let detail =
-            format!("{} already exists.", key_text(table, &self.positions, rows, row, format, quote_identifier));
-        SqlError::new("23505", message).with_detail(detail).about(table, Some(&self.name))
-    }
-}
-
-/// The text of a key in error messages: `Key (a, b)=(1, x)`. PostgreSQL quotes the names of unique keys only.
-pub(in crate::session) fn key_text(
-    table: &Table,
-    positions: &[usize],
-    rows: &RecordBatch,
-    row: usize,
-    format: &Format,
-    shown: fn(&str) -> String,
-) -> String {
-    let columns = positions.iter().map(|position| &table.schema.columns[*position]);
-    let names: Vec<String> = columns.clone().map(|column| shown(&column.name)).collect();
-    let value = |(column, position): (&meridian_proto::schema::Column, &usize)| {
-        to_text(&column.sql_type, rows.column(*position), row, format).unwrap_or_else(|| "null".to_owned())
-    };
-    let values: Vec<String> = columns.zip(positions).map(value).collect();
-    format!("Key ({})=({})", names.join(", "), values.join(", "))
+    by_hash: HashMap<u128, usize, Prehashed>,
 }
 
 impl Watch {
     /// Starts to watch a table's keys; `None` if it has none.
-    pub(in crate::session) fn new(table: &Table) -> Option<Self> {
-        let keys = table.constraints.iter().filter_map(|of| of.key().map(|key| WatchedKey::new(table, of, key)));
-        let keys: Vec<WatchedKey> = keys.collect();
-        (!keys.is_empty()).then_some(Self { keys })
+    pub(in crate::session) fn new(
+        table: &Table,
+        planning: &Planning,
+        state: &SessionState,
+    ) -> Result<Option<Self>, SqlError> {
+        let keys = keys_of(table).map(|(constraint, key)| UniqueKey::try_new(table, constraint, key, planning, state));
+        let keys = keys.collect::<Result<Vec<_>, _>>()?;
+        Ok((!keys.is_empty()).then(|| Self { seen: vec![Hashes::default(); keys.len()], keys }))
     }
 
     /// Whether the statement remembers too many keys, so that its rows must be looked up from now on.
     pub(in crate::session) fn is_full(&self) -> bool {
-        self.keys.iter().any(|key| key.seen.len() > REMEMBERED_MAX)
+        self.seen.iter().any(|seen| seen.len() > REMEMBERED_MAX)
     }
 
     pub(in crate::session) fn forget(&mut self) {
-        self.keys.iter_mut().for_each(|key| key.seen.clear());
+        self.seen.iter_mut().for_each(Hashes::clear);
     }
 
     /// Judges new rows in their order. `hashes` and `holders` have one entry for each key.
     fn judge(
         &self,
-        hashes: &[Vec<Option<u128>>],
+        hashes: &[RowKeys],
         holders: &[Holders],
         upsert: Option<&Upsert>,
-        violated: impl Fn(&WatchedKey, usize) -> SqlError,
+        violated: impl Fn(&UniqueKey, usize) -> SqlError,
     ) -> Verdict {
         let is_arbiter: Vec<bool> =
             self.keys.iter().map(|key| upsert.is_some_and(|of| of.arbiters.contains(&key.name))).collect();
-        let mut verdict = Verdict { taken: vec![Hashes::default(); self.keys.len()], ..Verdict::default() };
+        let none = Hashes::with_capacity_and_hasher(hashes[0].len(), Prehashed::default());
+        let mut verdict = Verdict { taken: vec![none; self.keys.len()], ..Verdict::default() };
         for row in 0..hashes[0].len() {
             let conflict = |key: usize| {
                 let hash = hashes[key][row]?;
-                let is_own = self.keys[key].seen.contains(&hash) || verdict.taken[key].contains(&hash);
+                let is_own = self.seen[key].contains(&hash) || verdict.taken[key].contains(&hash);
                 if is_own {
                     Some((key, None))
                 } else {
@@ -172,48 +126,86 @@ impl Watch {
 
     /// Notes the keys of updated rows, which must differ from those of the statement's other rows.
     fn remember(&mut self, table: &Table, rows: &RecordBatch, format: &Format) -> Result<(), SqlError> {
-        for key in &mut self.keys {
-            let hashes = key.hashes(table, rows)?;
-            if let Some(row) = hashes.into_iter().position(|hash| hash.is_some_and(|hash| !key.seen.insert(hash))) {
+        for (key, seen) in self.keys.iter().zip(&mut self.seen) {
+            let hashes = key.hashes(rows)?;
+            if let Some(row) = hashes.into_iter().position(|hash| hash.is_some_and(|hash| !seen.insert(hash))) {
                 return Err(key.violated(table, rows, row, format));
             }
         }
         Ok(())
     }
 
-    /// Hashes of all keys of these rows, which are what gets locked.
-    fn all_hashes(&self, table: &Table, rows: &RecordBatch) -> Result<Vec<u64>, SqlError> {
-        let mut all = Vec::new();
-        for key in &self.keys {
-            all.extend(key.hashes(table, rows)?.into_iter().flatten().map(|hash| hash as u64));
-        }
-        Ok(all)
+    /// The hashes of rows, for each key.
+    fn hashes(&self, rows: &RecordBatch) -> Result<Vec<RowKeys>, SqlError> {
+        self.keys.iter().map(|key| key.hashes(rows)).collect()
     }
 }
 
 impl Keeper {
+    pub(in crate::session) fn watch(&self, table: &Table) -> Result<Option<Watch>, SqlError> {
+        Watch::new(
+            table,
+            &Planning::new(&self.gateway.base, Arc::clone(&self.environment), &self.catalog),
+            &self.gateway.base,
+        )
+    }
+
     /// Checks whether the keys of new rows are free. A row whose key exists is refused, skipped, or changes the
-    /// existing row, depending on ON CONFLICT. Returns the rows to insert, and all written rows in the order of `rows`.
+    /// existing row, depending on ON CONFLICT.
     pub(in crate::session) async fn admit(
         &mut self,
         watch: &mut Watch,
         table: &Arc<Table>,
         rows: &RecordBatch,
         upsert: Option<&Upsert>,
-    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
-        self.lock_by_chunk(table, rows, |part| watch.all_hashes(table, part)).await?;
-        let (mut new, mut written) = (Vec::new(), Vec::new());
-        let mut parts = vec![rows.clone()];
-        while let Some(part) = parts.pop() {
-            if let Some((inserted, all)) = self.admit_together(watch, table, &part, upsert).await? {
-                new.push(inserted);
-                written.push(all);
-            } else {
-                let half = part.num_rows() / 2;
-                parts.extend([part.slice(half, part.num_rows() - half), part.slice(0, half)]);
+    ) -> Result<Admitted, SqlError> {
+        // Many transactions make sure of the same row of a plain table by DO NOTHING. Locks would queue them all.
+        let looks_first = table.hypertable().is_none() && self.kept_snapshot.is_none();
+        let Some(skipping) = upsert.filter(|upsert| looks_first && !upsert.changes_rows()) else {
+            return self.admit_locked(watch, table, rows, upsert).await;
+        };
+        let (now, mut is_absent) = (self.now().await?, vec![true; rows.num_rows()]);
+        for key in watch.keys.iter().filter(|key| skipping.arbiters.contains(&key.name)) {
+            let hashes = key.hashes(rows)?;
+            let there = self.holders_of(&now, table, key, rows, &hashes, false).await?;
+            for (is_absent, hash) in is_absent.iter_mut().zip(hashes) {
+                *is_absent &= hash.is_none_or(|hash| !there.by_hash.contains_key(&hash));
             }
         }
-        Ok((concat_batches(rows.schema_ref(), &new)?, concat_batches(rows.schema_ref(), &written)?))
+        let absent = filter_record_batch(rows, &BooleanArray::from(is_absent.clone()))?;
+        let Admitted { new, written, is_written } = self.admit_locked(watch, table, &absent, upsert).await?;
+        let mut of_absent = is_written.into_iter();
+        let is_written = is_absent.into_iter().map(|is_absent| is_absent && of_absent.next() == Some(true)).collect();
+        Ok(Admitted { new, written, is_written })
+    }
+
+    async fn admit_locked(
+        &mut self,
+        watch: &mut Watch,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        upsert: Option<&Upsert>,
+    ) -> Result<Admitted, SqlError> {
+        let hashes = watch.hashes(rows)?;
+        self.lock_keys(table, rows, &hashes).await?;
+        let mut admitted = Vec::new();
+        let mut parts = vec![(rows.clone(), hashes)];
+        while let Some((part, hashes)) = parts.pop().filter(|(part, _)| part.num_rows() > 0) {
+            if let Some(together) = self.admit_together(watch, table, &part, &hashes, upsert).await? {
+                admitted.push(together);
+                continue;
+            }
+            let half = part.num_rows() / 2;
+            for rows in [part.slice(half, part.num_rows() - half), part.slice(0, half)] {
+                let hashes = watch.hashes(&rows)?;
+                parts.push((rows, hashes));
+            }
+        }
+        Ok(Admitted {
+            new: concat_batches(rows.schema_ref(), admitted.iter().map(|part| &part.new))?,
+            written: concat_batches(rows.schema_ref(), admitted.iter().map(|part| &part.written))?,
+            is_written: admitted.into_iter().flat_map(|part| part.is_written).collect(),
+        })
     }
 
     /// Admits rows by one lookup. `None` if the fate of a row may depend on the update by an earlier one.
@@ -222,45 +214,51 @@ impl Keeper {
         watch: &mut Watch,
         table: &Arc<Table>,
         rows: &RecordBatch,
+        hashes: &[RowKeys],
         upsert: Option<&Upsert>,
-    ) -> Result<Option<(RecordBatch, RecordBatch)>, SqlError> {
+    ) -> Result<Option<Admitted>, SqlError> {
         let (now, format) = (self.now().await?, Arc::clone(&self.environment.format));
-        let (mut hashes, mut holders) = (Vec::new(), Vec::new());
-        for key in &watch.keys {
-            let of_key = key.hashes(table, rows)?;
-            let there = self.holders_of(&now, table, key, rows, &of_key).await?;
+        let needs_rows = upsert.is_some_and(|upsert| upsert.changes_rows() || self.kept_snapshot.is_some());
+        let mut holders = Vec::new();
+        for (key, hashes) in watch.keys.iter().zip(hashes) {
+            let there = self.holders_of(&now, table, key, rows, hashes, needs_rows).await?;
             if upsert.is_some() {
                 self.check_visible(&now, table, key, rows, &there).await?;
             }
             holders.push(there);
-            hashes.push(of_key);
         }
-        let verdict = watch.judge(&hashes, &holders, upsert, |key, row| key.violated(table, rows, row, &format));
+        let verdict = watch.judge(hashes, &holders, upsert, |key, row| key.violated(table, rows, row, &format));
         let mut updated = None;
         if let Some(upsert) = upsert.filter(|_| !verdict.held.is_empty()) {
             let held = interleave_record_batch(&holders.iter().map(|of| &of.rows).collect::<Vec<_>>(), &verdict.held)?;
-            let (chosen, gone, changed) =
-                upsert.apply(&held, &take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?)?;
+            if upsert.has_condition() {
+                // An open transaction may be changing the values that the condition reads.
+                self.lock_rows(table, &held, &now.moment).await?;
+            }
+            let offered = take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?;
+            let (chosen, gone, changed) = upsert.apply(self, &held, &offered).await?;
             let repeats = verdict.held.iter().collect::<HashSet<_>>().len() < verdict.held.len();
-            if rows.num_rows() > 1
-                && (repeats || watch.all_hashes(table, &gone)? != watch.all_hashes(table, &changed)?)
-            {
+            if rows.num_rows() > 1 && (repeats || watch.hashes(&gone)? != watch.hashes(&changed)?) {
                 return Ok(None);
             }
             updated = Some((chosen, gone, changed));
         }
         verdict.error.map_or(Ok(()), Err)?;
-        watch.keys.iter_mut().zip(verdict.taken).for_each(|(key, taken)| key.seen.extend(taken));
-        let is_new = BooleanArray::from(verdict.is_new);
+        watch.seen.iter_mut().zip(verdict.taken).for_each(|(seen, taken)| seen.extend(taken));
+        let is_new = BooleanArray::from(verdict.is_new.clone());
         let new = filter_record_batch(rows, &is_new)?;
-        let Some((chosen, gone, changed)) = updated else { return Ok(Some((new.clone(), new))) };
+        let Some((chosen, gone, changed)) = updated else {
+            return Ok(Some(Admitted { written: new.clone(), new, is_written: verdict.is_new }));
+        };
         watch.remember(table, &changed, &format)?;
         Box::pin(self.apply(table, gone, changed.clone(), &now.moment)).await?;
         let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
         order.extend(
             chosen.values().set_indices().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))),
         );
-        Ok(Some((new, interleave_record_batch(&[rows, &changed], &order.into_values().collect::<Vec<_>>())?)))
+        let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();
+        let written = interleave_record_batch(&[rows, &changed], &order.into_values().collect::<Vec<_>>())?;
+        Ok(Some(Admitted { new, written, is_written }))
     }
 
     /// Fails with 40001 if ON CONFLICT meets a row that a REPEATABLE READ transaction cannot see.
@@ -268,14 +266,15 @@ impl Keeper {
         &self,
         now: &Now,
         table: &Arc<Table>,
-        key: &WatchedKey,
+        key: &UniqueKey,
         rows: &RecordBatch,
         there: &Holders,
     ) -> Result<(), SqlError> {
         let Some(snapshot) = self.kept_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
-        let hashes = key.hashes(table, rows)?;
-        let then =
-            self.holders_of(&self.at(Moment { snapshot, ..now.moment.clone() }), table, key, rows, &hashes).await?;
+        let hashes = key.hashes(rows)?;
+        let then = self
+            .holders_of(&self.at(Moment { snapshot, ..now.moment.clone() }), table, key, rows, &hashes, true)
+            .await?;
         let row = |of: &Holders, hash: &u128| of.by_hash.get(hash).map(|row| of.rows.slice(*row, 1));
         if hashes.iter().flatten().any(|hash| row(there, hash).is_some_and(|newest| Some(newest) != row(&then, hash))) {
             return Err(SqlError::new("40001", "could not serialize access due to concurrent update"));
@@ -288,24 +287,61 @@ impl Keeper {
         &self,
         now: &Now,
         table: &Arc<Table>,
-        key: &WatchedKey,
+        key: &UniqueKey,
         rows: &RecordBatch,
         hashes: &[Option<u128>],
+        needs_rows: bool,
     ) -> Result<Holders, SqlError> {
         let has_key: BooleanArray = hashes.iter().map(|hash| Some(hash.is_some())).collect();
-        let columns = || key.positions.iter().map(|position| rows.column(*position));
-        let there = if has_key.true_count() == 0 {
-            RecordBatch::new_empty(rows.schema())
-        } else if columns().any(|column| column.null_count() > 0) && key.nulls_equal {
+        let (mut found, mut by_hash) = (Vec::new(), HashMap::default());
+        if has_key.true_count() > 0 {
+            let columns = key.positions.iter().map(|position| filter(rows.column(*position), &has_key));
+            let mut values = columns.collect::<Result<Vec<_>, _>>()?;
             // Comparisons never find a NULL, so all rows are read.
-            self.rows_with(now, table, &[], &[]).await?
-        } else {
-            let values = columns().map(|column| filter(column, &has_key)).collect::<Result<Vec<_>, _>>()?;
-            self.rows_with(now, table, &key.positions, &values).await?
-        };
-        let by_hash = key.hashes(table, &there)?.into_iter().enumerate();
-        let by_hash = by_hash.filter_map(|(row, hash)| hash.map(|hash| (hash, row))).collect();
-        Ok(Holders { rows: there, by_hash })
+            if key.nulls_equal && values.iter().any(|values| values.null_count() > 0) {
+                values.clear();
+            }
+            let is_narrow = key.is_plain && !needs_rows;
+            let (mut batches, mut wanted) =
+                (self.search(now, table, &key.positions, &values, is_narrow)?, None::<Hashes>);
+            // Scattered keys make the search return most of the table. Only their own rows are kept.
+            while let Some(batch) = batches.try_next().await? {
+                let there = if is_narrow { key.hashes_of_values(batch.columns())? } else { key.hashes(&batch)? };
+                let mut is_wanted = |hash: u128| {
+                    wanted.get_or_insert_with(|| hashes.iter().flatten().copied().collect()).remove(&hash)
+                        && by_hash.insert(hash, by_hash.len()).is_none()
+                };
+                let kept: BooleanArray = there.into_iter().map(|hash| Some(hash.is_some_and(&mut is_wanted))).collect();
+                if needs_rows {
+                    found.push(filter_record_batch(&batch, &kept)?);
+                }
+            }
+        }
+        Ok(Holders { rows: concat_batches(rows.schema_ref(), &found)?, by_hash })
+    }
+
+    /// Locks the keys that a change adds to the table or takes from it. Transactions that want to reuse a deleted key,
+    /// or to refer to it, then wait.
+    async fn lock_moving_keys(
+        &mut self,
+        watch: &Watch,
+        table: &Arc<Table>,
+        gone: &RecordBatch,
+        come: &RecordBatch,
+    ) -> Result<(), SqlError> {
+        let (mut going, mut coming) = (watch.hashes(gone)?, watch.hashes(come)?);
+        let old: Hashes = going.iter().flatten().flatten().copied().collect();
+        let kept: Hashes = coming.iter().flatten().flatten().copied().filter(|hash| old.contains(hash)).collect();
+        for hash in going.iter_mut().chain(&mut coming).flatten() {
+            hash.take_if(|hash| kept.contains(hash));
+        }
+        if table.hypertable().is_none() {
+            let referenced: Vec<RowKeys> =
+                going.iter().map(|of| of.iter().map(|hash| hash.map(as_referenced)).collect()).collect();
+            going.extend(referenced);
+        }
+        self.lock_keys(table, gone, &going).await?;
+        self.lock_keys(table, come, &coming).await
     }
 
     /// Checks the keys of changed rows. Keys that are new to the table must be free once the old rows are deleted.
@@ -317,24 +353,12 @@ impl Keeper {
         come: &RecordBatch,
     ) -> Result<(), SqlError> {
         let format = &Arc::clone(&self.environment.format);
-        let coming: HashSet<u64> = watch.all_hashes(table, come)?.into_iter().collect();
-        let going = watch.all_hashes(table, gone)?;
-        let kept: HashSet<u64> = going.iter().copied().filter(|hash| coming.contains(hash)).collect();
-        if kept.len() < coming.len() || kept.len() < going.len() {
-            let moving = |part: &RecordBatch| -> Result<Vec<u64>, SqlError> {
-                let mut hashes = watch.all_hashes(table, part)?;
-                hashes.retain(|hash| !kept.contains(hash));
-                Ok(hashes)
-            };
-            // Deleted keys are locked, too, so that transactions that want to reuse them wait.
-            self.lock_by_chunk(table, gone, moving).await?;
-            self.lock_by_chunk(table, come, moving).await?;
-        }
+        self.lock_moving_keys(watch, table, gone, come).await?;
         let mut now = None;
         for key in &watch.keys {
-            let freed: HashSet<u128> = key.hashes(table, gone)?.into_iter().flatten().collect();
-            let mut hashes = key.hashes(table, come)?;
-            let mut own = HashSet::new();
+            let freed: Hashes = key.hashes(gone)?.into_iter().flatten().collect();
+            let mut hashes = key.hashes(come)?;
+            let mut own = Hashes::default();
             for (row, hash) in hashes.iter_mut().enumerate() {
                 let Some(taken) = *hash else { continue };
                 if !own.insert(taken) {
@@ -351,7 +375,7 @@ impl Keeper {
                 Some(now) => now,
                 none => none.insert(self.now().await?),
             };
-            let there = self.holders_of(now, table, key, come, &hashes).await?;
+            let there = self.holders_of(now, table, key, come, &hashes, false).await?;
             let is_taken = |hash: &Option<u128>| hash.is_some_and(|hash| there.by_hash.contains_key(&hash));
             if let Some(row) = hashes.iter().position(is_taken) {
                 return Err(key.violated(table, come, row, format));

@@ -1,0 +1,106 @@
+//! Finds a driver's batch among the messages that have arrived: Bind and Execute of one INSERT, again and again. The
+//! messages are consumed only after the whole batch has succeeded. Otherwise they are served as usual, so that each
+//! error comes in its place.
+
+use bytes::Bytes;
+use datafusion::common::ScalarValue;
+use meridian_pgtypes::Encoding;
+use tokio_util::sync::CancellationToken;
+
+use super::backend;
+use super::budget::Held;
+use super::connection::Connection;
+use super::failure::Failure;
+use super::frontend::{Bind, Frame, HEAD_BYTES, Head, Request, Target};
+use super::portal::Saved;
+
+/// Fewest executions of a batch. A batch waits for a disk, which takes as long as a few lookups.
+const EXECUTIONS_MIN: usize = 4;
+
+pub(super) struct Batch {
+    saved: Saved,
+    /// The parameters of all executions.
+    parameters: Vec<ScalarValue>,
+    /// For each execution, whether the client has asked for a description of its portal.
+    is_described: Vec<bool>,
+    /// Length of the messages behind the first Bind.
+    bytes: usize,
+}
+
+/// The requests in received bytes, up to the first one that is incomplete or invalid.
+struct Ahead<'a> {
+    rest: &'a [u8],
+    encoding: Encoding,
+}
+
+impl Connection<'_> {
+    /// The batch that begins with this Bind, if there is one.
+    pub(super) fn batch_from(&mut self, first: &Bind) -> Option<Batch> {
+        if !self.session.takes_batches() {
+            return None;
+        }
+        self.batch_max = self.batch_max.saturating_add(1);
+        let saved = self.find(&first.statement).ok()?;
+        saved.prepared.as_ref().filter(|prepared| prepared.is_batchable())?;
+        let mut batch = Batch { saved, parameters: Vec::new(), is_described: Vec::new(), bytes: 0 };
+        let mut ahead = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
+        self.add_execution(&mut batch, first, &mut ahead)?;
+        while batch.is_described.len() < self.batch_max
+            && let Some(Request::Bind(bind)) = ahead.next()
+            && bind.statement == first.statement
+            && self.add_execution(&mut batch, &bind, &mut ahead).is_some()
+        {}
+        (batch.is_described.len() >= EXECUTIONS_MIN).then_some(batch)
+    }
+
+    fn add_execution(&self, batch: &mut Batch, bind: &Bind, ahead: &mut Ahead<'_>) -> Option<()> {
+        let next = ahead.next()?;
+        let is_described = next == Request::Describe(Target::Portal(String::new()));
+        let next = if is_described { ahead.next()? } else { next };
+        if !matches!(next, Request::Execute { portal, .. } if portal.is_empty() && bind.portal.is_empty()) {
+            return None;
+        }
+        batch.parameters.extend(self.read_parameters(&batch.saved, bind).ok()?);
+        batch.is_described.push(is_described);
+        batch.bytes = self.wire.ahead().len() - ahead.rest.len();
+        Some(())
+    }
+
+    /// Executes and answers a batch. Returns false if nothing was done.
+    pub(super) async fn execute_batch(&mut self, batch: &Batch) -> Result<bool, Failure> {
+        let Some(prepared) = &batch.saved.prepared else { return Ok(false) };
+        let running = self.start(CancellationToken::new());
+        self.session.begin_statement(Some(&batch.saved.shown));
+        let counts =
+            running.watch(self.wire, self.session.execute_batch(prepared, &batch.parameters, running.token())).await;
+        let Some(counts) = counts.map_err(|error| running.explain(error))? else {
+            // Smaller batches close in on a refused row, and fit between two upserts of one key.
+            self.batch_max = batch.is_described.len() / 4;
+            return Ok(false);
+        };
+        self.batch_max = self.batch_max.max(counts.len() * 3 / 2);
+        self.wire.consume(batch.bytes);
+        self.portals.remove("");
+        self.door.counters.statements.add(counts.len() as u64);
+        self.tell_notices();
+        for (rows, is_described) in counts.into_iter().zip(&batch.is_described) {
+            backend::bind_complete(self.wire.output());
+            if *is_described {
+                backend::no_data(self.wire.output());
+            }
+            backend::command_complete(self.wire.output(), &format!("INSERT 0 {rows}"));
+        }
+        self.wire.flush_if_large().await?;
+        Ok(true)
+    }
+}
+
+impl Iterator for Ahead<'_> {
+    type Item = Request;
+
+    fn next(&mut self) -> Option<Request> {
+        let head = Head::peek(self.rest).ok()??;
+        let body = Bytes::copy_from_slice(&self.rest.split_off(..head.message_bytes())?[HEAD_BYTES..]);
+        Frame { kind: head.kind, body, refusal: None, held: Held::default() }.request(self.encoding).ok()
+    }
+}

@@ -1,0 +1,115 @@
+//! Executions of one prepared INSERT that have arrived together, run as one statement. Their keys then share one
+//! request for locks and one lookup. If a row is refused, everything is undone, and the caller finds the place of the
+//! error with fewer executions.
+
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use datafusion::scalar::ScalarValue;
+use tokio_util::sync::CancellationToken;
+
+use super::rows::RowMaker;
+use super::sink::Sink;
+use super::write::given_by_values;
+use super::{Prepared, Session};
+use crate::error::SqlError;
+use crate::exec::catalog::NamedTables;
+use crate::panics::caught;
+use crate::sql::insert_values::Values;
+use crate::sql::statement::{Insert, InsertSource, Statement};
+
+/// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
+const AFTER_WAIT: [&str; 3] = ["40P01", "55P03", "57014"];
+
+impl Session {
+    /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.
+    pub(crate) fn takes_batches(&self) -> bool {
+        self.transaction.as_ref().is_some_and(|open| open.was_guarded && !open.failed)
+    }
+
+    /// Executes a statement once for each set of values in `parameters`. Returns the number of rows that each
+    /// execution has written; `None` if nothing was done.
+    pub(crate) async fn execute_batch(
+        &mut self,
+        prepared: &Prepared,
+        parameters: &[ScalarValue],
+        cancel: CancellationToken,
+    ) -> Result<Option<Vec<usize>>, SqlError> {
+        let Some((insert, values)) = batchable(prepared) else { return Ok(None) };
+        self.end_run(false).await?;
+        if !self.keeps_snapshot() {
+            self.named = NamedTables::default();
+        }
+        let mark = self.open_mut()?.mark();
+        match caught(self.insert_batch(insert, values, parameters, prepared.parameters.len(), &cancel)).await {
+            Err(error) if !AFTER_WAIT.contains(&error.sqlstate.as_str()) => self.go_back(mark).await.map(|()| None),
+            result => result,
+        }
+    }
+
+    /// `width` is the number of parameters of one execution.
+    async fn insert_batch(
+        &mut self,
+        insert: &Insert,
+        values: &Values,
+        parameters: &[ScalarValue],
+        width: usize,
+        cancel: &CancellationToken,
+    ) -> Result<Option<Vec<usize>>, SqlError> {
+        let mut sink = self.sink_for(insert, &[], cancel).await?;
+        // Within one statement a row may refer to a later row.
+        if !sink.is_guarded() || sink.needs_own_rows() {
+            return Ok(None);
+        }
+        let given = given_by_values(&sink.table, insert, values)?;
+        let maker = RowMaker::new(Arc::clone(&sink.table), given, &self.planning(&sink.catalog), &self.gateway.base)?;
+        let rows = self.rows_of_batch(&sink, &maker, values, parameters, width).await?;
+        self.hold(&mut sink, rows).await?;
+        let counts = sink
+            .is_written
+            .chunks(values.rows)
+            .map(|rows| rows.iter().filter(|is_written| **is_written).count())
+            .collect();
+        self.finish(sink).await?;
+        Ok(Some(counts))
+    }
+
+    async fn rows_of_batch(
+        &self,
+        sink: &Sink,
+        maker: &RowMaker,
+        values: &Values,
+        parameters: &[ScalarValue],
+        width: usize,
+    ) -> Result<RecordBatch, SqlError> {
+        let is_plain = maker.given.iter().enumerate().all(|(index, position)| {
+            (0..values.rows).all(|row| values.is_plain(row, index, &sink.table.schema.columns[*position].sql_type))
+        });
+        if is_plain {
+            let all = values.repeated(parameters.len() / width, width);
+            return self.rows_of_values(sink, maker, &all, 0..all.rows, parameters).await;
+        }
+        let mut batches = Vec::new();
+        for parameters in parameters.chunks(width) {
+            batches.push(self.rows_of_values(sink, maker, values, 0..values.rows, parameters).await?);
+        }
+        Ok(concat_batches(&sink.table.schema.arrow(), &batches)?)
+    }
+}
+
+impl Prepared {
+    pub(crate) fn is_batchable(&self) -> bool {
+        batchable(self).is_some()
+    }
+}
+
+/// An INSERT that reads no table and returns no rows, and whose executions differ only in their VALUES.
+fn batchable(prepared: &Prepared) -> Option<(&Insert, &Values)> {
+    let Statement::Insert(insert) = &prepared.statement else { return None };
+    let InsertSource::Values(values) = &insert.source else { return None };
+    let update = insert.conflict.as_ref().and_then(|conflict| conflict.update.as_ref());
+    let is_alike = update.is_none_or(|update| !update.has_query() && !update.has_parameters());
+    (is_alike && !values.has_query && insert.returning.is_none() && !prepared.parameters.is_empty())
+        .then_some((insert, values))
+}

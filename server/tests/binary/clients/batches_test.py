@@ -1,0 +1,41 @@
+"""Pipelined INSERTs into tables with keys: each has its own count and its own error. Prints `ok`."""
+
+import sys
+
+import psycopg
+from psycopg import pq
+
+connection = psycopg.connect(f"host=127.0.0.1 port={sys.argv[1]} user=meridian dbname=meridian", autocommit=True)
+connection.execute("CREATE TABLE t (k int PRIMARY KEY, n int DEFAULT 1 CHECK (k >= 0))")
+
+
+def pipeline(statement, keys):
+    """Sends all executions at once. Returns their counts, up to the SQLSTATE of the first error."""
+    raw = connection.pgconn
+    raw.prepare(b"", statement.encode())
+    raw.enter_pipeline_mode()
+    for key in keys:
+        raw.send_query_prepared(b"", [str(key).encode()])
+    raw.pipeline_sync()
+    answers = []
+    while (result := raw.get_result()) is None or result.status != pq.ExecStatus.PIPELINE_SYNC:
+        if result and result.status != pq.ExecStatus.PIPELINE_ABORTED:
+            answers.append(result.error_field(pq.DiagnosticField.SQLSTATE) or result.command_tuples)
+    raw.exit_pipeline_mode()
+    return answers
+
+
+def totals():
+    return connection.execute("SELECT count(*), sum(n) FROM t").fetchone()
+
+
+insert = "INSERT INTO t VALUES ($1)"
+assert pipeline(insert, range(0, 200, 2)) == [1] * 100
+for bad, sqlstate in [(4, b"23505"), (1003, b"23505"), (-1, b"23514"), ("x", b"22P02")]:
+    assert pipeline(insert, [*range(1000, 1030), bad, *range(1030, 1040)]) == [1] * 30 + [sqlstate]
+assert totals() == (100, 100)
+assert pipeline(f"{insert} ON CONFLICT DO NOTHING", [*range(200), 199]) == [0, 1] * 100 + [0]
+upsert = "INSERT INTO t VALUES ($1 + 0) ON CONFLICT (k) DO UPDATE SET n = t.n + 1 WHERE t.n < 3"
+assert pipeline(upsert, [*range(190, 210)] * 3) == [1] * 40 + [0] * 10 + [1] * 10
+assert totals() == (210, 250)
+print("ok")
