@@ -16,6 +16,7 @@ pub(crate) mod maintenance;
 pub(crate) mod catalog;
 pub(crate) mod access;
 mod virtual_table;
+pub(crate) mod code;
 pub(crate) mod catalog_functions;
 pub(crate) mod relation;
 mod chunk_rows;

@@ -39,6 +39,8 @@ mod hypertable;
 mod dimensions;
 mod alter;
 
+mod code;
+
 mod audit;
 mod cursors;
 mod parameter;
@@ -59,6 +61,7 @@ use meridian_pgtypes::{Encoding, Format};
 use meridian_proto::{CatalogVersion, SqlType};
 use tokio_util::sync::CancellationToken;
 
+use self::code::Code;
 use self::copy::CopyState;
 use self::cursors::Cursors;
 use self::temporary::Temporary;
@@ -116,6 +119,7 @@ pub struct Session {
     results: Vec<(String, Arc<dyn TableProvider>)>,
     temporary: Option<Temporary>,
     cursors: Cursors,
+    code: Code,
     /// The role that statements run as, and the catalog version for which its privileges were found.
     actor: Mutex<Option<(CatalogVersion, Arc<Actor>)>>,
 }
@@ -133,7 +137,17 @@ impl Session {
         };
         let startup: Vec<_> = startup.into_iter().filter(ours).collect();
         let settings = Arc::new(Mutex::new(Settings::new(&user, &startup)?));
-        Ok(Self {
+        Ok(Self::with_settings(gateway, user, database, settings))
+    }
+
+    fn with_settings(
+        gateway: Arc<GatewayContext>,
+        user: String,
+        database: String,
+        settings: Arc<Mutex<Settings>>,
+    ) -> Self {
+        Self {
+            code: Code::new(&gateway),
             gateway,
             user,
             database,
@@ -149,7 +163,7 @@ impl Session {
             results: Vec::new(),
             cursors: Cursors::default(),
             actor: Mutex::default(),
-        })
+        }
     }
 
     /// The client's role is no superuser, which the client is told.

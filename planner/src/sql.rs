@@ -39,6 +39,7 @@ pub(crate) mod writes;
 
 pub(crate) mod calls;
 pub(crate) mod syntax;
+pub mod code;
 pub(crate) mod parse;
 
 pub(crate) mod parameters;

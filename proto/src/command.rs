@@ -4,7 +4,7 @@ use crate::catalog::{Cell, NodeRole, NodeState, Table};
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
 use crate::ids::{ChunkId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts};
-use crate::job::{Job, Schedule};
+use crate::job::{Action, Job, Schedule};
 use crate::object::{Comment, Object, SequenceRange};
 use crate::role::{AccessChange, ObjectName, Role};
 use crate::schema::Column;
@@ -212,6 +212,7 @@ pub struct AlterJob {
     pub is_scheduled: bool,
     /// Time of the next run; `None` to keep it.
     pub next_start: Option<TimeUs>,
+    pub action: Option<Action>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

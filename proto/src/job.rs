@@ -3,7 +3,7 @@
 use arrow::datatypes::IntervalMonthDayNano;
 
 use crate::catalog::{Node, NodeState};
-use crate::ids::{Incarnation, JobId, NodeId, TableId};
+use crate::ids::{Incarnation, JobId, NodeId, RoleId, TableId};
 use crate::time::TimeUs;
 
 /// Id of the first job. TimescaleDB keeps lower ids for jobs of its own.
@@ -22,6 +22,16 @@ pub struct Job {
     /// Whether the cluster runs the job by itself.
     pub is_scheduled: bool,
     pub history: JobHistory,
+    /// `None` for a policy.
+    pub action: Option<Action>,
+}
+
+/// The rest of a job that calls a user's routine. Such a job has table 0, and an empty configuration for NULL.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Action {
+    pub owner: RoleId,
+    /// Name of the routine that checks each new configuration.
+    pub check: Option<String>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

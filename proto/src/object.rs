@@ -1,4 +1,4 @@
-//! Objects of SQL schemas other than tables: sequences, views, enum types, the schemas themselves, and comments.
+//! Objects of SQL schemas other than tables: sequences, views, enum types, routines, triggers, schemas and comments.
 
 use crate::ids::{ColumnId, TableId};
 use crate::types::SqlType;
@@ -23,6 +23,44 @@ pub enum ObjectKind {
     Schema,
     /// An enum type, with its labels in order.
     Enum(Vec<String>),
+    /// A function or procedure. The object's name includes the types of the inputs, as in `f(integer)`.
+    Routine(StoredRoutine),
+    /// The object lies in its table's schema, and its name includes the table's id.
+    Trigger(Trigger),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StoredRoutine {
+    pub name: String,
+    /// Text of the CREATE statement.
+    pub definition: String,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Trigger {
+    pub name: String,
+    pub table: TableId,
+    /// OID of the trigger function.
+    pub function: u32,
+    /// Bits of [`TriggerEvent`].
+    pub events: u32,
+    pub is_before: bool,
+    pub is_for_rows: bool,
+    pub is_enabled: bool,
+    /// Columns of UPDATE OF; empty for any.
+    pub columns: Vec<String>,
+    /// Text of the condition of WHEN.
+    pub condition: Option<String>,
+    pub arguments: Vec<String>,
+}
+
+/// The values are the bits of PostgreSQL's `tgtype`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TriggerEvent {
+    Insert = 4,
+    Delete = 8,
+    Update = 16,
+    Truncate = 32,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,6 +101,49 @@ pub struct SequenceRange {
     pub first: i64,
     pub count: u64,
     pub increment: i64,
+}
+
+impl Object {
+    /// The table with which the object is moved and dropped.
+    #[must_use]
+    pub fn owning_table(&self) -> Option<TableId> {
+        match &self.kind {
+            ObjectKind::Sequence(sequence) => sequence.owner.map(|(table, _)| table),
+            ObjectKind::Trigger(trigger) => Some(trigger.table),
+            _ => None,
+        }
+    }
+}
+
+impl Trigger {
+    #[must_use]
+    pub fn fires_on(&self, event: TriggerEvent) -> bool {
+        self.events & event as u32 != 0
+    }
+
+    #[must_use]
+    pub fn timing(&self) -> &'static str {
+        if self.is_before { "BEFORE" } else { "AFTER" }
+    }
+
+    #[must_use]
+    pub fn level(&self) -> &'static str {
+        if self.is_for_rows { "ROW" } else { "STATEMENT" }
+    }
+}
+
+impl TriggerEvent {
+    pub const ALL: [Self; 4] = [Self::Insert, Self::Delete, Self::Update, Self::Truncate];
+
+    #[must_use]
+    pub fn word(self) -> &'static str {
+        match self {
+            Self::Insert => "INSERT",
+            Self::Delete => "DELETE",
+            Self::Update => "UPDATE",
+            Self::Truncate => "TRUNCATE",
+        }
+    }
 }
 
 impl Default for Sequence {

@@ -74,6 +74,8 @@ pub enum ObjectClass {
     Sequence,
     Schema,
     Database,
+    /// Functions and procedures.
+    Routine,
 }
 
 /// Owner and grants of one object. An object without an entry has the bootstrap role as its owner and the grants of its
@@ -208,6 +210,7 @@ impl ObjectClass {
             Self::Sequence => Privileges::SELECT.with(Privileges::UPDATE).with(Privileges::USAGE),
             Self::Schema => Privileges::USAGE.with(Privileges::CREATE),
             Self::Database => Privileges::CREATE.with(Privileges::TEMPORARY).with(Privileges::CONNECT),
+            Self::Routine => Privileges::EXECUTE,
         }
     }
 }

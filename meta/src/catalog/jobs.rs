@@ -24,23 +24,35 @@ impl Catalog {
     }
 
     pub(super) fn create_job(&mut self, job: Job) -> Outcome {
-        let Some(table) = self.tables.get(&job.table).filter(|table| table.hypertable().is_some()) else {
-            return Err(Refusal::Conflict(format!("the hypertable of job {} was dropped", job.id)));
-        };
         if job.id.0 < FIRST_JOB || job.id.0 > self.counters.job || self.jobs.contains_key(&job.id) {
             return Err(Refusal::Protocol(format!("job {} has an id that was not given to it", job.id)));
         }
-        if self.jobs.values().any(|other| other.table == job.table && other.procedure == job.procedure) {
-            let message = format!("hypertable \"{}\" already has a job with procedure {}", table.name, job.procedure);
-            return Err(Refusal::catalog("42710", message));
+        match &job.action {
+            Some(action) if !self.has_role(action.owner) => {
+                return Err(Refusal::Conflict(format!("the owner of job {} was dropped", job.id)));
+            }
+            Some(_) => {}
+            None => self.check_policy(&job)?,
         }
         self.put_job(job);
         Ok(Reply::Done)
     }
 
+    fn check_policy(&self, job: &Job) -> Result<(), Refusal> {
+        let Some(table) = self.tables.get(&job.table).filter(|table| table.hypertable().is_some()) else {
+            return Err(Refusal::Conflict(format!("the hypertable of job {} was dropped", job.id)));
+        };
+        if self.jobs.values().any(|other| other.table == job.table && other.procedure == job.procedure) {
+            let message = format!("hypertable \"{}\" already has a job with procedure {}", table.name, job.procedure);
+            return Err(Refusal::catalog("42710", message));
+        }
+        Ok(())
+    }
+
     pub(super) fn alter_job(&mut self, alter: AlterJob) -> Outcome {
         let mut job = self.job(alter.id)?;
         (job.config, job.schedule, job.is_scheduled) = (alter.config, alter.schedule, alter.is_scheduled);
+        job.action = job.action.map(|action| alter.action.unwrap_or(action));
         job.history.next_start = alter.next_start.or(job.history.next_start);
         self.put_job(job);
         Ok(Reply::Done)
@@ -160,7 +172,7 @@ mod tests {
         };
         let (procedure, config) = ("policy_retention".to_owned(), "{}".to_owned());
         let history = JobHistory { next_start: Some(TimeUs(1)), ..JobHistory::default() };
-        Job { id: JOB, procedure, table, config, schedule, is_scheduled: true, history }
+        Job { id: JOB, procedure, table, config, schedule, is_scheduled: true, history, action: None }
     }
 
     /// A catalog with a job and two nodes that could run it.

@@ -1,4 +1,4 @@
-//! Sequences, views, enum types, schemas and comments.
+//! Sequences, views, enum types, routines, triggers, schemas and comments.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -47,6 +47,14 @@ impl Catalog {
         {
             return Err(Refusal::Conflict(format!("the table of sequence \"{}\" was dropped", object.name)));
         }
+        if let ObjectKind::Trigger(trigger) = &object.kind
+            && !(self.tables.contains_key(&trigger.table) && self.objects.contains_key(&trigger.function))
+        {
+            return Err(Refusal::Conflict(format!(
+                "the table or function of trigger \"{}\" was dropped",
+                trigger.name
+            )));
+        }
         object.oid = match replaced {
             Some(replaced) => replaced.oid,
             None if object.oid == 0 => self.next_oid(),
@@ -91,6 +99,16 @@ impl Catalog {
                 return Err(Refusal::Catalog { sqlstate: "2BP01".to_owned(), message, hint });
             }
         }
+        if self
+            .objects
+            .values()
+            .any(|other| matches!(&other.kind, ObjectKind::Trigger(trigger) if trigger.function == oid))
+        {
+            return Err(Refusal::catalog(
+                "2BP01",
+                format!("cannot drop function {} because a trigger depends on it", object.name),
+            ));
+        }
         self.remove_object(oid);
         Ok(Reply::Done)
     }
@@ -121,14 +139,14 @@ impl Catalog {
         }
     }
 
-    /// Drops the sequences that a table owns, together with the table.
+    /// Drops the sequences and triggers that a table owns, together with the table.
     pub(super) fn drop_owned_objects(&mut self, table: TableId) {
-        let is_owned = |object: &Arc<Object>| match &object.kind {
-            ObjectKind::Sequence(sequence) => sequence.owner.is_some_and(|(owner, _)| owner == table),
-            _ => false,
-        };
-        let owned: Vec<u32> =
-            self.objects.values().filter(|object| is_owned(object)).map(|object| object.oid).collect();
+        let owned: Vec<u32> = self
+            .objects
+            .values()
+            .filter(|object| object.owning_table() == Some(table))
+            .map(|object| object.oid)
+            .collect();
         owned.into_iter().for_each(|oid| self.remove_object(oid));
     }
 

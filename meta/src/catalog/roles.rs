@@ -52,7 +52,8 @@ impl Catalog {
             return Err(Refusal::catalog("2BP01", message));
         }
         let names = |access: &Access| access.owner == id || access.grants.iter().any(|grant| grant.grantee == id);
-        if self.access.values().any(|access| names(access)) {
+        let has_jobs = self.jobs.values().any(|job| job.action.as_ref().is_some_and(|action| action.owner == id));
+        if self.access.values().any(|access| names(access)) || has_jobs {
             let message = format!("role \"{}\" cannot be dropped because some objects depend on it", role.name);
             let hint = Some("Use REASSIGN OWNED BY and DROP OWNED BY first.".to_owned());
             return Err(Refusal::Catalog { sqlstate: "2BP01".to_owned(), message, hint });
@@ -112,7 +113,7 @@ impl Catalog {
         matches!(object.kind, ObjectKind::Schema) && object.name == name
     }
 
-    fn has_role(&self, id: RoleId) -> bool {
+    pub(super) fn has_role(&self, id: RoleId) -> bool {
         id == BOOTSTRAP || self.roles.contains_key(&id) || PREDEFINED.iter().any(|(known, _)| *known == id)
     }
 

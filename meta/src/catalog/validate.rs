@@ -20,7 +20,8 @@ impl Catalog {
         let stray = self.marks.keys().find(|node| !self.nodes.contains_key(node));
         check(stray.is_none(), || format!("there is a mark of node {stray:?}, which is not there"))?;
         for job in self.jobs.values() {
-            let is_tended = self.tables.get(&job.table).is_some_and(|table| table.hypertable().is_some());
+            let is_tended =
+                job.action.is_some() || self.tables.get(&job.table).is_some_and(|table| table.hypertable().is_some());
             check(is_tended && job.id.0 <= self.counters.job, || format!("job {} has no hypertable or id", job.id))?;
         }
         for group in self.groups.values() {

@@ -87,7 +87,7 @@ impl Actor {
                 held = held.with(match class {
                     ObjectClass::Schema => Privileges::USAGE,
                     ObjectClass::Relation | ObjectClass::Sequence => privileges,
-                    ObjectClass::Database => Privileges::NONE,
+                    ObjectClass::Database | ObjectClass::Routine => Privileges::NONE,
                 });
             }
         }
@@ -129,6 +129,10 @@ pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -
     if *access == Access::initial(object) && object != PUBLIC_SCHEMA_OID {
         return None;
     }
+    Some(access_items(view, &access, class))
+}
+
+pub(crate) fn access_items(view: &CatalogView, access: &Access, class: ObjectClass) -> Vec<String> {
     let name = |role| role_name(view, role).unwrap_or_default();
     let owner = name(access.owner);
     let own = format!("{owner}={}/{owner}", class.all().letters(Privileges::NONE));
@@ -136,7 +140,7 @@ pub(crate) fn access_list(view: &CatalogView, object: u32, class: ObjectClass) -
         .grants
         .iter()
         .map(|grant| format!("{}={}/{owner}", name(grant.grantee), grant.privileges.letters(grant.grantable)));
-    Some(std::iter::once(own).chain(grants).collect())
+    std::iter::once(own).chain(grants).collect()
 }
 
 pub(super) fn denied(what: &str, name: &str) -> SqlError {

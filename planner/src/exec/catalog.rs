@@ -1,5 +1,6 @@
 //! The tables that a statement can use: those of its catalog view, with the changes of its own transaction.
 
+use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -7,11 +8,11 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::logical_expr::LogicalPlanBuilder;
 use meridian_client::cluster::CatalogView;
-use meridian_proto::catalog::Table;
+use meridian_proto::catalog::{CatalogDelta, NounKey, Table};
 use meridian_proto::command::Command;
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{ColumnId, TableId};
+use meridian_proto::{ColumnId, NodeId, TableId};
 
 use super::actor::Actor;
 use super::maintenance::Upkeep;
@@ -41,6 +42,12 @@ pub(crate) struct Overlay {
     pub results: Vec<(String, Arc<dyn TableProvider>)>,
     /// SQL schema of the session's temporary tables.
     pub temporary: Option<String>,
+    /// The session that runs users' functions. Its type depends on this catalog, so it is not named here.
+    pub host: Option<Arc<dyn Any + Send + Sync>>,
+    /// Number of triggers within which the statement runs.
+    pub trigger_depth: i32,
+    /// The data node to whose chunks `distributed_exec` limits the hypertables.
+    pub node: Option<NodeId>,
 }
 
 impl Overlay {
@@ -52,6 +59,7 @@ impl Overlay {
             && self.dropped_objects.is_empty()
             && self.jobs.is_empty()
             && self.results.is_empty()
+            && self.node.is_none()
     }
 
     pub(crate) fn find(&self, view: &CatalogView, namespace: &str, name: &str) -> Option<Arc<Table>> {
@@ -222,7 +230,19 @@ impl StatementCatalog {
 
     /// All stored columns of a table, hidden ones included.
     pub(crate) fn stored_rows(&self, table: &Arc<Table>) -> Arc<dyn TableProvider> {
-        Arc::new(MeridianTable::new(Arc::clone(table), self.reader()))
+        let mut reader = self.reader();
+        if let Some(node) = self.overlay.node.filter(|_| table.hypertable().is_some()) {
+            let removed = self
+                .view
+                .chunks_of(table.id)
+                .filter(|chunk| chunk.primary != node)
+                .map(|chunk| NounKey::Chunk(chunk.id))
+                .collect();
+            let delta =
+                CatalogDelta { from: self.view.version(), to: self.view.version(), changed: Vec::new(), removed };
+            reader.view = Arc::new(self.view.apply(&delta).expect("the delta starts at the view's version"));
+        }
+        Arc::new(MeridianTable::new(Arc::clone(table), reader))
     }
 
     pub(super) fn provider(&self, table: &Arc<Table>) -> Option<Arc<dyn TableProvider>> {

@@ -2,6 +2,7 @@
 //! functions, and may occur anywhere in a plan. Outside of a transaction block a change takes effect at once; inside
 //! one it is part of the commit.
 
+mod actions;
 mod arguments;
 mod dimensions;
 mod jobs;
@@ -72,7 +73,7 @@ const fn procedure(name: &'static str, run: fn(Call) -> BoxFuture<'static, Answe
     Function { name, is_procedure: true, returns: Returns::Void, run }
 }
 
-const FUNCTIONS: [Function; 16] = [
+const FUNCTIONS: [Function; 15] = [
     function("set_chunk_time_interval", Returns::Void, |call| dimensions::set_chunk_interval(call).boxed()),
     function("set_partitioning_interval", Returns::Void, |call| dimensions::set_chunk_interval(call).boxed()),
     function("set_integer_now_func", Returns::Void, |call| dimensions::set_integer_now(call).boxed()),
@@ -86,7 +87,6 @@ const FUNCTIONS: [Function; 16] = [
     function("add_job", Returns::Int4, |call| jobs::add_job(call).boxed()),
     function("alter_job", Returns::Record, |call| jobs::alter_job_record(call).boxed()),
     function("delete_job", Returns::Void, |call| jobs::delete_job(call).boxed()),
-    procedure("run_job", |call| jobs::run_job(call).boxed()),
     procedure("policy_retention", |call| policies::run_call(Policy::Retention, call).boxed()),
     procedure("policy_compression", |call| policies::run_call(Policy::Compression, call).boxed()),
 ];

@@ -14,6 +14,7 @@ use super::system::{self, StatementObjects, system_table};
 use super::upkeep::{self};
 use super::{catalog_functions, sequence_functions};
 use crate::error::SqlError;
+use crate::sql::code::calls::{Binding, CallName, Place};
 use crate::sql::enums::{EnumType, Enums};
 use crate::sql::environment::Environment;
 use crate::sql::identifiers::Objects;
@@ -49,7 +50,7 @@ impl Relations for StatementCatalog {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         match &self.object(&name)?.kind {
             ObjectKind::View(view) => Some(view.clone()),
-            ObjectKind::Sequence(_) | ObjectKind::Enum(_) | ObjectKind::Schema => None,
+            _ => None,
         }
     }
 
@@ -58,6 +59,19 @@ impl Relations for StatementCatalog {
             .or_else(|| catalog_functions::find(name, self, environment))
             .or_else(|| system::find_function(name, self, environment))
             .or_else(|| sequence_functions::find(name, self, environment))
+    }
+
+    fn has_routine(&self, name: &str) -> bool {
+        self.has_routine(name)
+    }
+
+    fn bind_call(
+        &self,
+        call: &CallName,
+        place: Place,
+        environment: &Arc<Environment>,
+    ) -> Result<Option<Binding>, SqlError> {
+        self.bind_call(call, place, environment)
     }
 
     fn table_function(&self, name: &str) -> Option<Arc<dyn TableProvider>> {

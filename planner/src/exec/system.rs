@@ -8,6 +8,7 @@ mod values;
 
 mod relations;
 
+mod code;
 mod catalogs;
 mod comments;
 mod constraints;
@@ -73,6 +74,7 @@ fn read(definition: &Definition, catalog: &StatementCatalog) -> Result<Vec<Recor
         catalogs::rows(catalog, definition.name).or_else(|| views::rows(catalog, definition.name))
     };
     let mut rows = rows.unwrap_or_default();
+    rows.extend(code::rows(catalog, definition.name));
     rows.extend(dependencies::rows(catalog, definition.name));
     Ok(vec![constant(definition)?, batch(definition, &rows)?])
 }

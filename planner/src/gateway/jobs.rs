@@ -108,7 +108,8 @@ async fn take(context: Arc<GatewayContext>, job: Arc<Job>) -> JobId {
 
 async fn execute(context: &Arc<GatewayContext>, job: &Job) -> Result<(), SqlError> {
     let view = context.cluster.catalog.current();
-    let owner = role_name(&view, view.access(job.table.0).owner);
+    let owner =
+        role_name(&view, job.action.as_ref().map_or_else(|| view.access(job.table.0).owner, |action| action.owner));
     let owner = owner.ok_or_else(|| SqlError::new("42704", "the owner of the job does not exist"))?;
     let (statement, name) = call_of(job, &view);
     let settings = vec![("application_name".to_owned(), name)];
@@ -123,6 +124,9 @@ async fn execute(context: &Arc<GatewayContext>, job: &Job) -> Result<(), SqlErro
         }
     };
     cancel.cancel();
+    for notice in session.take_notices() {
+        info!(job = %job.id, severity = notice.severity, text = notice.message, "notice of a job");
+    }
     session.close().await;
     ended
 }
@@ -209,6 +213,7 @@ mod tests {
             schedule,
             is_scheduled: true,
             history: JobHistory { next_start: Some(TimeUs(5)), ..JobHistory::default() },
+            action: None,
         };
         assert_eq!(due(&job, &view(NodeState::Live, 3)), Some(TimeUs(5)));
         job.history.lease = Some(Lease { node: NodeId(1), incarnation: Incarnation(3) });

@@ -15,6 +15,7 @@ use super::transaction::Open;
 use crate::error::SqlError;
 use crate::exec::catalog::NamedTables;
 use crate::outcome::Outcome;
+use crate::sql::code::statement::CodeStatement;
 use crate::sql::statement::Statement;
 use crate::stream::cancellable;
 
@@ -46,7 +47,7 @@ impl Session {
             return Ok(outcome);
         }
         match self.manner(statement) {
-            Manner::Once => Box::pin(self.dispatch(statement, parameters, cancel)).await,
+            Manner::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
             manner => Box::pin(self.repeat(manner, statement, parameters, cancel)).await,
         }
     }
@@ -73,6 +74,7 @@ impl Session {
             | Statement::DropObjects(_)
             | Statement::Comment { .. }
             | Statement::DiscardTemporary => Manner::InTransaction,
+            Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => Manner::InTransaction,
             _ => Manner::Once,
         }
     }
@@ -84,8 +86,9 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        if self.keeps_snapshot() {
-            return Box::pin(self.dispatch(statement, parameters, cancel)).await;
+        // A statement at a snapshot that others have chosen would meet the same conflict again.
+        if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned.is_some()) {
+            return Box::pin(self.attempt(statement, parameters, cancel)).await;
         }
         let mut attempts = 0;
         loop {
@@ -94,7 +97,7 @@ impl Session {
             let mark = self.transaction.as_mut().map(Open::mark);
             let result = match (manner, &mark) {
                 (Manner::InTransaction, None) => Box::pin(self.run_alone(statement, parameters, cancel)).await,
-                _ => Box::pin(self.dispatch(statement, parameters, cancel)).await,
+                _ => Box::pin(self.attempt(statement, parameters, cancel)).await,
             };
             match result {
                 Err(error) if error.sqlstate == "40001" && attempts < ATTEMPTS_MAX => {}
@@ -116,7 +119,7 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         self.open(true);
         self.open_mut()?.is_alone = true;
-        let result = self.dispatch(statement, parameters, cancel).await;
+        let result = self.attempt(statement, parameters, cancel).await;
         self.end_implicit(result.is_ok()).await?;
         result
     }

@@ -15,6 +15,7 @@ use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::schema::Column;
@@ -22,6 +23,7 @@ use meridian_proto::{ColumnId, SqlType};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::code::Write;
 use super::constraints::referring;
 use super::keeper::{Replaced, has_references};
 use super::query::{analyse, check_parameters, types_of};
@@ -36,7 +38,6 @@ use crate::outcome::{Outcome, RowStream};
 use crate::sql::change::{Change, STORED, is_default, parameter_number, value_name};
 use crate::sql::plan::{Planning, bind};
 use crate::sql::returning::Returning;
-use crate::stream::start;
 
 /// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;
@@ -69,7 +70,7 @@ pub(super) struct Search {
 pub(super) struct Changed {
     pub gone: RecordBatch,
     pub come: RecordBatch,
-    written: RecordBatch,
+    pub written: RecordBatch,
 }
 
 impl Session {
@@ -80,19 +81,21 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(change.tag())?;
-        let moment = self.moment(cancel).await?;
+        let mut moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
         let mut search = self.search(change, &catalog, parameters, cancel).await?;
         let table = Arc::clone(&search.table);
-        let touches_keys = touches_keys(change, &table);
+        // A trigger may set any column.
+        let touches_keys = touches_keys(change, &table) || catalog.has_triggers(table.id);
         let follows = touches_keys && has_references(&table, &catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
         let is_whole = change.returning.is_some()
+            || catalog.has_triggers(table.id)
             || touches_keys && (change.values.is_some() || !referring(&catalog, table.id).is_empty());
         let (mut own, mut count, mut outcome) = (None, 0, None);
         while !search.is_done {
-            let Changed { gone, come, written } =
-                search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
+            let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
+            let Changed { gone, come, written } = self.before_change(&table, changed, &mut moment).await?;
             if let Some(returning) = &search.returning {
                 let written = Written { table: &table, rows: written, catalog: &catalog };
                 outcome = Some(self.returned(returning, written, parameters, change.tag(), cancel).await?);
@@ -113,7 +116,7 @@ impl Session {
 
     /// Starts the query for the rows to change.
     pub(super) async fn search(
-        &self,
+        &mut self,
         change: &Change,
         catalog: &StatementCatalog,
         parameters: &[ScalarValue],
@@ -124,6 +127,7 @@ impl Session {
         catalog.check_table(&table, if change.values.is_some() { Privileges::UPDATE } else { Privileges::DELETE })?;
         let values = change.values.as_deref().unwrap_or_default();
         check_updatable(&table, values)?;
+        self.begin_write(catalog, &table, Write::Change(change)).await?;
         let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
         let catalog = with_stored(catalog, &table);
         let planning = self.planning(&catalog).with_parameters(parameters);
@@ -141,7 +145,9 @@ impl Session {
             .as_ref()
             .map(|_| RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base))
             .transpose()?;
-        let rows = start(self.physical(&planning.optimize(plan)?, cancel).await?, &self.gateway, cancel)?;
+        let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
+        let plan = self.physical(&planning.optimize(plan)?, cancel).await?;
+        let rows = self.start_plan(plan, Some(table.id), cancel).await?;
         let (seen, is_numbered) = ((!change.others.is_empty()).then(HashSet::new), change.is_numbered(&table));
         let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
         Ok(Search {

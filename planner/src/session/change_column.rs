@@ -54,6 +54,7 @@ impl Session {
         let has_values = column.default.as_ref().is_some_and(|text| text != "NULL") || new.generated.is_some();
         table.generated.extend(new.generated.iter().map(|kind| Generated { column: column.id, kind: kind.clone() }));
         table.schema.columns.push(column);
+        self.qualify_expressions(&mut table, catalog);
         self.check_expressions(&table, catalog)?;
         self.shield_views(&before, &table, catalog)?;
         self.keep_table(table)?;
@@ -80,6 +81,10 @@ impl Session {
         let (column, what) = (named_column(&table, name)?.id, format!("column {name} of table {}", table.name));
         check_no_dimension(&table, column, name, "drop")?;
         self.remove_views(self.views_of_column(&table, column, &catalog), &what, cascade, cancel).await?;
+        for trigger in self.triggers_of_column(&table, name, "")? {
+            self.cascade_to(cascade, &what, &format!("trigger {}", trigger.name))?;
+            self.keep(Command::DropObject { oid: trigger.oid })?;
+        }
         for computed in computed_from(&table, name) {
             self.cascade_to(cascade, &what, &format!("column {computed} of table {}", table.name))?;
             Box::pin(self.drop_column(id, computed, true, cancel)).await?;
@@ -111,6 +116,7 @@ impl Session {
         let mut table = before.clone();
         rename_in_texts(&mut table, named_column(&before, from)?.id, from, to)?;
         check_column_name(&table, to)?;
+        self.triggers_of_column(&before, from, to)?.into_iter().try_for_each(|trigger| self.keep_altered(trigger))?;
         to.clone_into(&mut column_mut(&mut table, from)?.name);
         self.shield_views(&before, &table, catalog)?;
         self.keep_table(table)
@@ -175,6 +181,7 @@ impl Session {
             ));
         }
         column_mut(&mut table, name)?.default = default;
+        self.qualify_expressions(&mut table, &catalog);
         self.check_expressions(&table, &catalog)?;
         self.keep_table(table)
     }

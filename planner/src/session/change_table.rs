@@ -12,7 +12,7 @@ use super::constraints::{add_constraints, check_constraint_name};
 use super::create_table::relation_name;
 use super::ddl::{done, named_column, no_constraint};
 use super::objects::kind_of;
-use super::workspace::{path, sequence_owner};
+use super::workspace::path;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
@@ -115,9 +115,7 @@ impl Session {
         self.redirect_views(catalog, (&table.namespace, &table.name), |_| Some(path(&moved)))?;
         self.keep_table(moved.clone())?;
         for object in catalog.objects() {
-            if object.namespace != moved.namespace
-                && sequence_owner(&object).is_some_and(|(owner, _)| owner == table.id)
-            {
+            if object.namespace != moved.namespace && object.owning_table() == Some(table.id) {
                 self.move_object(&object, &moved.namespace, &object.name, catalog).await?;
             }
         }
@@ -132,6 +130,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let (mut table, catalog) = self.definition(id).await?;
         add_constraints(&mut table, std::slice::from_ref(spec), &catalog)?;
+        self.qualify_expressions(&mut table, &catalog);
         self.check_expressions(&table, &catalog)?;
         let Some(mut constraint) = table.constraints.pop() else { return Ok(()) };
         constraint.oid = self.allocate_oids(1).await?;

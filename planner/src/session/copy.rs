@@ -5,10 +5,12 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
+use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::code::Write;
 use super::copy_condition::CopyCondition;
 use super::query::PlannedQuery;
 use super::rows::{RowMaker, positions, why_generated};
@@ -17,7 +19,6 @@ use crate::error::SqlError;
 use crate::outcome::{CopyIn, Outcome};
 use crate::sql::plan::Planning;
 use crate::sql::statement::{CopyFrom, CopyTo};
-use crate::stream::start;
 
 /// State of a COPY FROM STDIN between its batches.
 pub(super) struct CopyState {
@@ -51,6 +52,8 @@ impl Session {
             .map(|condition| CopyCondition::try_new(condition, &table, &planning, &self.gateway.base))
             .transpose()?;
         let maker = RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base)?.with_condition(condition);
+        self.begin_write(&catalog, &table, Write::Copy).await?;
+        let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();
         let sink = Sink::new(table, moment, None, &catalog, cancel);
         self.copy = Some(CopyState { sink, maker });
@@ -70,9 +73,9 @@ impl Session {
     /// Writes a batch of rows, which have the columns that the client announced.
     pub async fn copy_batch(&mut self, batch: RecordBatch) -> Result<(), SqlError> {
         let mut copy = self.copy.take().ok_or_else(no_copy)?;
-        let rows = copy.maker.complete(batch.columns(), batch.num_rows())?;
-        if rows.num_rows() > 0 {
-            self.send(&mut copy.sink, rows).await?;
+        let rows = copy.maker.complete(batch.columns(), batch.num_rows());
+        if let Err(error) = async { self.send(&mut copy.sink, rows?).await }.await {
+            return self.undo_firing().await.and(Err(error));
         }
         self.copy = Some(copy);
         Ok(())
@@ -81,7 +84,8 @@ impl Session {
     /// Ends a COPY FROM STDIN. Returns the number of written rows, which the tag `COPY n` shows.
     pub async fn copy_finish(&mut self) -> Result<u64, SqlError> {
         let copy = self.copy.take().ok_or_else(no_copy)?;
-        self.finish(copy.sink).await
+        let finished = self.finish(copy.sink).await;
+        self.end_statement(finished).await
     }
 
     /// Aborts a COPY FROM STDIN without writing anything. Returns the error for a client that gave up itself.
@@ -95,7 +99,7 @@ impl Session {
         let options = self.copy_options(&copy.options)?;
         let none: &[ScalarValue] = &[];
         let PlannedQuery { columns, plan, .. } = self.plan_query(&copy.query, none, cancel).await?;
-        let rows = start(plan, &self.gateway, cancel)?;
+        let rows = self.start_plan(plan, None, cancel).await?;
         Ok(Outcome::CopyOut { options, columns, rows })
     }
 }

@@ -81,7 +81,8 @@ impl Session {
         if let Err(taken) = catalog.check_free(&namespace, &create.table.name) {
             return self.skip_if(create.if_not_exists, taken).map(|()| None);
         }
-        let (table, sequences) = defined(create, namespace, &catalog)?;
+        let (mut table, sequences) = defined(create, namespace, &catalog)?;
+        self.qualify_expressions(&mut table, &catalog);
         self.check_expressions(&table, &catalog)?;
         let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
         if is_all {

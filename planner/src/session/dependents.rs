@@ -45,6 +45,7 @@ impl Session {
                 }
             }
             self.remove_views(views_of(&catalog, &table.namespace, &table.name), &what, cascade, cancel).await?;
+            self.remove_routines_of_type((&table.namespace, &table.name), &what, cascade, cancel).await?;
             self.keep(Command::DropTable {
                 namespace: table.namespace.clone(),
                 name: table.name.clone(),
@@ -78,7 +79,10 @@ impl Session {
                     continue;
                 }
                 let what = format!("{} {}", kind_of(object).word(), object.name);
+                self.remove_routines_of_type((&object.namespace, &object.name), &what, cascade, cancel).await?;
                 match object.kind {
+                    ObjectKind::Routine(_) => self.detach_routine(object, &what, cascade, cancel).await?,
+                    ObjectKind::Trigger(_) => {}
                     ObjectKind::View(_) => {
                         let mut views = views_of(&catalog, &object.namespace, &object.name);
                         views.retain(|view| !objects.contains(view));

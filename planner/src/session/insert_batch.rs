@@ -59,7 +59,7 @@ impl Session {
     ) -> Result<Option<Vec<usize>>, SqlError> {
         let mut sink = self.sink_for(insert, &[], cancel).await?;
         // Within one statement a row may refer to a later row.
-        if !sink.is_guarded() || sink.needs_own_rows() {
+        if !sink.is_guarded() || sink.needs_own_rows() || sink.catalog.runs_code(sink.table.id, values) {
             return Ok(None);
         }
         let given = given_by_values(&sink.table, insert, values)?;

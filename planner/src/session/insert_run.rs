@@ -149,6 +149,9 @@ impl Session {
 
 impl InsertRun {
     fn fits(&self, insert: &Arc<Insert>, values: &Values, view: &CatalogView) -> bool {
+        if self.sink.catalog.calls_code(values) {
+            return false;
+        }
         let shape =
             |of: &Insert| (of.returning.is_some(), of.conflict.as_ref().map(|conflict| conflict.target.clone()));
         let is_alike = || {

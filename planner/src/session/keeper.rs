@@ -25,6 +25,7 @@ pub(super) use self::replaced::Replaced;
 use self::unique::RowKeys;
 pub(super) use self::upsert::{Upsert, learn_types};
 use super::Session;
+use super::code::KeeperCode;
 use super::constraints::keys_of;
 use super::transaction::{Moment, meta_deadline};
 use crate::context::GatewayContext;
@@ -53,9 +54,10 @@ pub(super) struct Keeper {
     /// Referenced keys that were found, and are locked.
     pub referenced: Hashes,
     /// Deferred foreign keys of the open transaction; `None` without one.
-    deferral: Option<Deferral>,
+    pub deferral: Option<Deferral>,
     /// `None` unless the statement has several parts.
     replaced: Option<Replaced>,
+    pub code: KeeperCode,
 }
 
 /// A snapshot taken after locks were acquired, with its catalog.
@@ -92,11 +94,14 @@ impl Session {
             referenced: Hashes::default(),
             replaced: self.transaction.as_mut().and_then(|open| open.replaced.take()),
             deferral: self.transaction.as_mut().map(|open| std::mem::take(&mut open.deferral)),
+            // Last, since it takes the rest of the transaction.
+            code: self.keeper_code(),
         }
     }
 
     /// Returns the writes to the open transaction. Without one they are returned to the caller.
     pub(super) fn give_back(&mut self, keeper: Keeper) -> Option<Transaction> {
+        self.take_keeper_code(keeper.code);
         let Some(open) = &mut self.transaction else { return Some(keeper.writes) };
         open.writes = Some(keeper.writes);
         open.replaced = keeper.replaced;

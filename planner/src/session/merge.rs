@@ -9,6 +9,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::change::hashes_of_rows;
+use super::code::Write;
 use super::statement::{Described, learn_all, or_texts};
 use super::transaction::Moment;
 use crate::error::SqlError;
@@ -42,6 +43,7 @@ impl Session {
             let InsertSource::Query(query) = &insert.source else { continue };
             let mut sink = self.sink_for(insert, parameters, cancel).await?;
             sink.catalog = self.statement_catalog(&moment);
+            self.begin_write(&sink.catalog, &sink.table, Write::Insert(insert)).await?;
             self.insert_query(&mut sink, insert, query, defaults, parameters).await?;
             count += self.finish(sink).await?;
         }
@@ -56,6 +58,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<u64, SqlError> {
         let catalog = self.statement_catalog(moment);
+        let moment = &mut moment.clone();
         let table = catalog.target(&merge.table)?;
         let (mut deleted, mut updated, mut affected) = (Vec::new(), Vec::new(), HashSet::new());
         for change in &merge.matched {
@@ -68,6 +71,7 @@ impl Session {
                     .with_hint("Ensure that not more than one source row matches any one target row."));
             }
             affected.extend(hashes);
+            let changed = self.before_change(&table, changed, moment).await?;
             if change.values.is_some() { updated.push(changed) } else { deleted.push(changed) }
         }
         let (schema, mut command, mut count) = (table.schema.arrow(), moment.command, 0);

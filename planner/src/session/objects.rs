@@ -68,7 +68,7 @@ impl Session {
                 return Ok(Object { oid: 0, namespace: name.name.clone(), name: name.name, kind: ObjectKind::Schema });
             }
             NewObject::View { query, columns } => {
-                let query = map_relations(query, &mut |read| {
+                let mut query = map_relations(query, &mut |read| {
                     let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
                     // A view of a temporary table ends with it.
                     if workspace_of(namespace).is_some() {
@@ -77,6 +77,7 @@ impl Session {
                     (read.schema.as_deref() != Some(namespace))
                         .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
                 })?;
+                self.qualify_calls(&mut query, catalog);
                 ObjectKind::View(self.view(&query, columns).await?)
             }
             NewObject::Sequence { sequence, owner } => {
@@ -101,6 +102,8 @@ impl Session {
                 Self::ownership(catalog, &ObjectName::Schema(object.name.clone()), ObjectClass::Schema)
             }
             ObjectKind::View(_) | ObjectKind::Enum(_) => Self::ownership(catalog, &relation, ObjectClass::Relation),
+            ObjectKind::Routine(_) => Self::ownership(catalog, &relation, ObjectClass::Routine),
+            ObjectKind::Trigger(_) => Vec::new(),
             ObjectKind::Sequence(sequence) => {
                 self.gateway.sequences.begin_pending(oid, sequence.clone());
                 Self::ownership(catalog, &relation, ObjectClass::Sequence)
@@ -204,13 +207,16 @@ pub(super) fn kind_of(object: &Object) -> Dropped {
         ObjectKind::Sequence(_) => Dropped::Sequence,
         ObjectKind::Schema => Dropped::Schema,
         ObjectKind::Enum(_) => Dropped::Type,
+        ObjectKind::Routine(_) => Dropped::Function,
+        ObjectKind::Trigger(_) => Dropped::Trigger,
     }
 }
 
 pub(super) fn no_object(kind: Dropped, name: &Name) -> SqlError {
     let sqlstate = match kind {
         Dropped::Schema => "3F000",
-        Dropped::Index | Dropped::Type => "42704",
+        Dropped::Index | Dropped::Type | Dropped::Trigger => "42704",
+        Dropped::Function => "42883",
         Dropped::View | Dropped::Sequence => "42P01",
     };
     SqlError::new(sqlstate, format!("{} \"{}\" does not exist", kind.word(), name.name))
@@ -236,7 +242,7 @@ fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlErro
         ObjectKind::Enum(_) => catalog
             .check_free(namespace, name)
             .map_err(|_| SqlError::new("42710", format!("type \"{name}\" already exists"))),
-        ObjectKind::View(_) | ObjectKind::Sequence(_) => catalog.check_free(namespace, name),
+        _ => catalog.check_free(namespace, name),
     }
 }
 

@@ -81,7 +81,7 @@ impl Session {
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
         let search_path =
             schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
-        StatementCatalog {
+        self.with_code(StatementCatalog {
             actor: self.actor(&view),
             view,
             overlay: Arc::new(overlay),
@@ -96,7 +96,14 @@ impl Session {
             activity: Arc::clone(&self.gateway.activity),
             named: self.named.clone(),
             deferred: self.transaction.as_ref().map(|open| open.deferred.clone()),
-        }
+        })
+    }
+
+    /// The newest catalog that this node has. No table can be read through it.
+    pub(super) fn current_catalog(&self) -> StatementCatalog {
+        let view = self.gateway.cluster.catalog.current();
+        let stamp = ReadStamp { snapshot: 0.into(), version: view.version(), own: None, query: 0 };
+        self.catalog_of(view, stamp)
     }
 
     /// A catalog for the analysis of a statement, not for its execution. It is the newest one that this node has, or
@@ -180,7 +187,7 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
         let schema = plan.schema();
-        let mut rows = start(plan, &self.gateway, cancel)?.fuse();
+        let mut rows = self.start_plan(plan, None, cancel).await?.fuse();
         match rows.next().await {
             // A chunk was dropped or a table altered under the query. It can run again until it has returned rows.
             Some(Err(error)) if error.sqlstate == "40001" => Err(error),
@@ -344,8 +351,8 @@ impl Session {
         let planned = started.elapsed();
         let mut measured = None;
         if options.analyze {
-            let mut rows = start(Arc::clone(&plan), &self.gateway, cancel)?;
             let began = Instant::now();
+            let mut rows = self.start_plan(Arc::clone(&plan), None, cancel).await?;
             while let Some(batch) = rows.next().await {
                 batch?;
             }

@@ -21,6 +21,7 @@ use super::rows::constant_of;
 use crate::error::SqlError;
 use crate::exec::actor::{Actor, role_id};
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
+use crate::exec::code::lookup::definition_of;
 use crate::outcome::Outcome;
 use crate::password::verifier_of;
 use crate::sql::plan::Planning;
@@ -76,6 +77,7 @@ impl Session {
 
     /// SET ROLE and SET SESSION AUTHORIZATION.
     pub(super) fn set_role(&mut self, name: &str, value: &SetValue, local: bool) -> Result<Outcome, SqlError> {
+        self.code.check_may_set_role(name)?;
         let view = self.gateway.cluster.catalog.current();
         let value = match value {
             SetValue::Default => None,
@@ -128,7 +130,16 @@ impl Session {
             default.class == class && default.namespace.as_ref().is_none_or(|schema| Some(schema) == namespace)
         };
         let defaults = role.iter().flat_map(|role| role.defaults.iter().filter(fits));
-        commands.extend(defaults.map(|default| change(AccessChange::Grant(default.grant))));
+        if class == ObjectClass::Routine && !defaults.clone().any(is_closing) {
+            commands.push(change(AccessChange::Grant(Grant {
+                grantee: EVERYBODY,
+                privileges: Privileges::EXECUTE,
+                grantable: Privileges::NONE,
+            })));
+        }
+        commands.extend(
+            defaults.filter(|default| !is_closing(default)).map(|default| change(AccessChange::Grant(default.grant))),
+        );
         commands
     }
 
@@ -191,6 +202,7 @@ impl Session {
                         commands.push(own(&object, to, &catalog)?);
                     }
                 }
+                commands.extend(catalog.reassign_jobs(&from, to)?);
                 self.propose_or_keep(commands, &catalog, cancel).await?;
             }
             RoleStatement::DropOwned { roles } => {
@@ -375,8 +387,22 @@ impl Session {
         let grantees = self.grantees(&change.roles, catalog)?;
         let objects = match &change.targets {
             Targets::Open => return Ok(Vec::new()),
+            Targets::RoutinesIn(is_procedure, schemas) => {
+                let mut all = catalog.objects();
+                all.retain(|of| {
+                    schemas.contains(&of.namespace)
+                        && definition_of(of).is_ok_and(|routine| routine.is_procedure == *is_procedure)
+                });
+                all.iter().map(|routine| routine_object(routine, catalog)).collect()
+            }
             Targets::Objects(targets) => {
-                targets.iter().map(|target| find_object(target, catalog)).collect::<Result<Vec<_>, _>>()?
+                // Everybody may call the built-in functions.
+                let is_built_in = |target: &Target| matches!(target, Target::Routine(of) if catalog.routines(&of.name).is_empty() && self.planning(catalog).is_built_in(&of.name.name));
+                targets
+                    .iter()
+                    .filter(|target| !is_built_in(target))
+                    .map(|target| find_object(target, catalog))
+                    .collect::<Result<Vec<_>, _>>()?
             }
             Targets::AllIn(class, schemas) => {
                 for schema in schemas {
@@ -549,9 +575,19 @@ fn change_default(role: &mut Role, namespace: Option<&String>, class: ObjectClas
         }
         Some(default) => default.grant.privileges = default.grant.privileges.without(grant.privileges),
         None if is_grant => role.defaults.push(DefaultGrant { namespace: namespace.cloned(), class, grant }),
-        None => {}
+        None => role.defaults.push(DefaultGrant {
+            namespace: namespace.cloned(),
+            class,
+            grant: Grant { privileges: Privileges::NONE, ..grant },
+        }),
     }
-    role.defaults.retain(|default| !default.grant.privileges.is_empty());
+    role.defaults.retain(|default| !default.grant.privileges.is_empty() || is_closing(default));
+}
+
+/// Whether a default takes away the EXECUTE that everybody has on new routines. It is stored as an empty grant.
+fn is_closing(default: &DefaultGrant) -> bool {
+    let DefaultGrant { namespace, class, grant } = default;
+    namespace.is_none() && *class == ObjectClass::Routine && grant.grantee == EVERYBODY && grant.privileges.is_empty()
 }
 
 /// Checks that the current role may change who the members of these groups are.
@@ -584,6 +620,7 @@ fn refused_object(object: &Object) -> SqlError {
         ObjectClass::Sequence => "sequence",
         ObjectClass::Schema => "schema",
         ObjectClass::Database => "database",
+        ObjectClass::Routine => "function",
     };
     SqlError::new("42501", format!("permission denied for {kind} {}", object.shown))
 }
@@ -600,8 +637,15 @@ fn own(object: &Object, owner: RoleId, catalog: &StatementCatalog) -> Result<Com
     Ok(Command::ChangeAccess { object: object.name.clone(), change: AccessChange::Own(owner) })
 }
 
+fn routine_object(routine: &meridian_proto::object::Object, catalog: &StatementCatalog) -> Object {
+    let name = ObjectName::Relation { namespace: routine.namespace.clone(), name: routine.name.clone() };
+    let oid = if catalog.is_new_object(routine.oid) { 0 } else { routine.oid };
+    Object { name, class: ObjectClass::Routine, oid, shown: routine.name.clone() }
+}
+
 fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, SqlError> {
     match target {
+        Target::Routine(name) => Ok(routine_object(&*catalog.find_routine(name)?, catalog)),
         Target::Database(name) if *name == catalog.database => Ok(Object {
             name: ObjectName::Database,
             class: ObjectClass::Database,
@@ -658,6 +702,8 @@ fn all_objects(catalog: &StatementCatalog) -> Vec<Object> {
         let is_new = catalog.is_new_object(object.oid);
         let oid = if is_new { 0 } else { object.oid };
         all.push(match object.kind {
+            ObjectKind::Trigger(_) => continue,
+            ObjectKind::Routine(_) => routine_object(&object, catalog),
             ObjectKind::Sequence(_) => relation(&object.namespace, &object.name, ObjectClass::Sequence, oid),
             ObjectKind::View(_) | ObjectKind::Enum(_) => {
                 relation(&object.namespace, &object.name, ObjectClass::Relation, oid)
@@ -708,6 +754,9 @@ fn drop_owned(roles: &[RoleId], catalog: &StatementCatalog) -> Result<Vec<Comman
             commands.push(Command::ChangeAccess { object: object.name.clone(), change });
         }
     }
+    let jobs =
+        catalog.view.jobs().filter(|job| job.action.as_ref().is_some_and(|action| roles.contains(&action.owner)));
+    commands.extend(jobs.map(|job| Command::DropJob { id: job.id }));
     commands.append(&mut last);
     Ok(commands)
 }
@@ -733,6 +782,8 @@ impl RoleStatement {
             Self::Own { object: Target::Schema(_), .. } => "ALTER SCHEMA",
             Self::Own { object: Target::Database(_), .. } => "ALTER DATABASE",
             Self::Own { object: Target::Relation(ObjectClass::Sequence, _), .. } => "ALTER SEQUENCE",
+            Self::Own { object: Target::Routine(name), .. } if name.is_procedure == Some(true) => "ALTER PROCEDURE",
+            Self::Own { object: Target::Routine(_), .. } => "ALTER FUNCTION",
             Self::Own { .. } => "ALTER VIEW",
             Self::ReassignOwned { .. } => "REASSIGN OWNED",
             Self::DropOwned { .. } => "DROP OWNED",

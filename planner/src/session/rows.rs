@@ -20,6 +20,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::object::TriggerEvent;
 use meridian_proto::schema::Column;
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
@@ -45,6 +46,8 @@ pub(super) struct RowMaker {
     enums: Vec<(usize, Arc<EnumType>)>,
     schema: SchemaRef,
     format: Arc<Format>,
+    /// Whether rows get only their defaults, since triggers come before all checks.
+    is_draft: bool,
 }
 
 enum Source {
@@ -123,7 +126,17 @@ impl RowMaker {
             let oid = column.modifier.and_then(Modifier::enum_oid);
             enums.extend(oid.and_then(|oid| Some((position, Arc::clone(planning.enums().by_oid(oid)?)))));
         }
-        Ok(Self { schema: table.schema.arrow(), table, given, sources, condition: None, checks, enums, format })
+        Ok(Self {
+            schema: table.schema.arrow(),
+            table,
+            given,
+            sources,
+            condition: None,
+            checks,
+            enums,
+            format,
+            is_draft: false,
+        })
     }
 
     /// Whether a provided NULL is the only reason for which a row can be refused.
@@ -136,6 +149,13 @@ impl RowMaker {
             Source::Default(_) | Source::Stored(_) => false,
         };
         self.checks.is_empty() && self.sources.iter().zip(&self.table.schema.columns).all(is_free)
+    }
+
+    /// Leaves checks to the time after BEFORE triggers, if they fire for `event`. An UPDATE keeps NOT NULL.
+    pub(super) fn before(mut self, event: Option<TriggerEvent>) -> Self {
+        self.checks.retain(|_| event.is_none());
+        self.is_draft = event == Some(TriggerEvent::Insert);
+        self
     }
 
     /// Skips rows that do not satisfy the condition.
@@ -155,12 +175,17 @@ impl RowMaker {
             };
             arrays.push(fit(array, column)?);
         }
-        self.work_out_stored(&mut arrays, rows)?;
+        if !self.is_draft {
+            self.work_out_stored(&mut arrays, rows)?;
+        }
         let (arrays, rows) = match &self.condition {
             Some(condition) => condition.filter(arrays, rows)?,
             None => (arrays, rows),
         };
         self.enums.iter().try_for_each(|(position, of)| of.check(&arrays[*position]))?;
+        if self.is_draft {
+            return Ok(RecordBatch::try_new(loose_columns(&self.table)?.1, arrays)?);
+        }
         self.check_nulls(&arrays)?;
         let options = RecordBatchOptions::new().with_row_count(Some(rows));
         let whole = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options)?;

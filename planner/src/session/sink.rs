@@ -106,6 +106,10 @@ impl Sink {
 impl Session {
     /// Writes a batch of whole rows.
     pub(super) async fn send(&mut self, sink: &mut Sink, batch: RecordBatch) -> Result<(), SqlError> {
+        if self.code.is_firing() {
+            return Box::pin(self.send_firing(sink, batch)).await;
+        }
+        self.renew(&mut sink.moment);
         if batch.num_rows() > 0 {
             self.send_held(sink, false).await?;
             self.hold(sink, batch).await?;

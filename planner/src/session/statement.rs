@@ -53,6 +53,7 @@ impl Session {
             Statement::DropObjects(drop) => Box::pin(self.drop_objects(drop, cancel)).await,
             Statement::Role(role) => self.change_roles(role, cancel).await,
             Statement::Call(query) => self.call(query, parameters, cancel).await,
+            Statement::Code(code) => self.run_code(code, parameters).await,
             Statement::Begin { modes, start } => self.begin(*modes, *start),
             Statement::Commit { chain } => Box::pin(self.end(true, *chain)).await,
             Statement::Rollback { chain } => self.end(false, *chain).await,
@@ -163,6 +164,9 @@ impl Session {
             }
             Statement::CreateTableAs(create) => (self.describe_query(&create.query, known).await?.0, None),
             Statement::Call(query) => (self.describe_query(query, known).await?.0, None),
+            Statement::Code(code) => {
+                self.describing(|session, catalog| session.describe_code(catalog, code, known)).await?
+            }
             Statement::Insert(insert) => {
                 self.describing(|session, catalog| session.describe_insert(catalog, insert, &[], known)).await?
             }

@@ -120,6 +120,7 @@ impl Session {
     pub async fn on_error(&mut self) {
         self.copy = None;
         self.results.clear();
+        self.code.reset();
         if let Some(open) = &mut self.transaction {
             (open.run, open.pinned, open.replaced) = (None, None, None);
         }
@@ -358,7 +359,7 @@ impl Session {
 }
 
 impl Open {
-    fn next_command(&mut self) -> CommandId {
+    pub(super) fn next_command(&mut self) -> CommandId {
         self.command += 1;
         CommandId(self.command - 1)
     }

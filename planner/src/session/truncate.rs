@@ -8,6 +8,7 @@ use meridian_proto::role::Privileges;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::code::Write;
 use super::constraints::referring;
 use super::ddl::done;
 use super::workspace::path;
@@ -29,6 +30,7 @@ impl Session {
         let tables = self.with_referring(names, cascade, &catalog)?;
         for table in &tables {
             catalog.check_table(table, Privileges::TRUNCATE)?;
+            self.begin_write(&catalog, table, Write::Truncate).await?;
             self.lock_table(table.id, None, cancel).await?;
             if self.keeps_snapshot() {
                 self.check_no_newer_rows(&path(table), cancel).await?;

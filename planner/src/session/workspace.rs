@@ -37,9 +37,7 @@ impl Open {
             }
             Command::DropTable { namespace, name, .. } => {
                 if let Some(table) = overlay.find(view, namespace, name) {
-                    let owned = overlay
-                        .objects_of(view)
-                        .filter(|object| sequence_owner(object).is_some_and(|(id, _)| id == table.id));
+                    let owned = overlay.objects_of(view).filter(|object| object.owning_table() == Some(table.id));
                     let owned: Vec<u32> = owned.map(|object| object.oid).collect();
                     overlay.dropped_objects.extend(owned);
                     overlay.dropped.push(table.id);
@@ -203,7 +201,7 @@ impl Session {
 
     /// A table of the statement that another transaction has claimed.
     pub(super) fn claimed_by_other(&self, view: &CatalogView) -> Option<TableId> {
-        view.workspaces().find(|workspace| !workspace.claims.is_empty())?;
+        view.workspaces().find(|workspace| !workspace.claims.is_empty()).filter(|_| !self.is_reader())?;
         let own = self.transaction.as_ref().and_then(|open| open.workspace.as_ref()).map(OwnWorkspace::oid);
         self.named
             .ids()

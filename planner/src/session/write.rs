@@ -12,10 +12,12 @@ use futures::TryStreamExt;
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::code::Write;
 use super::keeper::{Upsert, learn_types};
 use super::query::{check_parameters, types_of};
 use super::returning::Written;
@@ -29,7 +31,7 @@ use crate::sql::insert_values::{Cell, Values};
 use crate::sql::parameters::with_places;
 use crate::sql::plan::{Planning, bind, one_row, parameter_types};
 use crate::sql::statement::{ConflictTarget, Insert, InsertSource};
-use crate::stream::{check, start};
+use crate::stream::check;
 
 /// Number of rows of a VALUES list that are sent in one batch.
 const BATCH_ROWS: usize = 65_536;
@@ -42,6 +44,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         let mut sink = self.sink_for(insert, parameters, cancel).await?;
+        self.begin_write(&sink.catalog, &sink.table, Write::Insert(insert)).await?;
         match &insert.source {
             InsertSource::Query(query) => {
                 Box::pin(self.insert_query(&mut sink, insert, query, &[], parameters)).await?
@@ -50,15 +53,19 @@ impl Session {
                 let given = given_by_values(&sink.table, insert, values)?;
                 let maker =
                     RowMaker::new(Arc::clone(&sink.table), given, &self.planning(&sink.catalog), &self.gateway.base)?;
-                if self.may_begin_run(insert, &sink.table, parameters) {
+                let (maker, calls_code) =
+                    (self.for_triggers(maker, TriggerEvent::Insert), sink.catalog.calls_code(values));
+                if !self.code.is_firing() && !calls_code && self.may_begin_run(insert, &sink.table, parameters) {
                     return Box::pin(self.begin_run(insert, values, sink, maker, parameters)).await;
                 }
                 for start in (0..values.rows).step_by(BATCH_ROWS) {
                     check(cancel)?;
+                    let loan = if calls_code { self.lend(None) } else { None };
                     let batch = self
                         .rows_of_values(&sink, &maker, values, start..values.rows.min(start + BATCH_ROWS), parameters)
-                        .await?;
-                    self.send(&mut sink, batch).await?;
+                        .await;
+                    self.take_back(loan).await;
+                    self.send(&mut sink, batch?).await?;
                 }
             }
         }
@@ -126,7 +133,8 @@ impl Session {
             (plan, RowMaker::new(Arc::clone(&sink.table), given, &planning, &self.gateway.base)?)
         };
         let plan = self.physical(&plan, &sink.cancel).await?;
-        let mut rows = start(plan, &self.gateway, &sink.cancel)?;
+        let maker = self.for_triggers(maker, TriggerEvent::Insert);
+        let mut rows = self.start_plan(plan, None, &sink.cancel).await?;
         while let Some(batch) = rows.try_next().await? {
             self.send(sink, maker.complete(batch.columns(), batch.num_rows())?).await?;
         }

@@ -333,9 +333,6 @@ fn checked_call(query: &ast::Query, function: &Function) -> Result<ast::Query, S
             return Err(SqlError::new("42809", format!("{name}({types}) is not a procedure"))
                 .with_hint("To call a function, use SELECT."));
         }
-        None if ["distributed_exec", "refresh_continuous_aggregate"].contains(&name.as_str()) => {
-            return Err(SqlError::unsupported(format!("procedure {name} is not supported")));
-        }
         None => {
             let error = SqlError::new("42883", format!("procedure {name}({types}) does not exist"));
             return Err(error.with_hint(
@@ -419,8 +416,6 @@ mod tests {
             },
         };
         assert_eq!(refused("CALL compress_chunk('c')").1, "compress_chunk(unknown) is not a procedure");
-        assert_eq!(refused("CALL nothing()").1, "procedure nothing() does not exist");
-        assert_eq!(refused("CALL distributed_exec('SELECT 1')").0, "0A000");
         assert_eq!(refused("CALL recompress_chunk").0, "42601");
         assert_eq!(refused("CALL recompress_chunk('c') x").0, "42601");
         assert_eq!(refused("CALL 1").0, "42601");

@@ -89,8 +89,18 @@ const NAMES: &str = "abbrev abs acldefault aclexplode acos acosd acosh age area 
     xml_is_well_formed_content xml_is_well_formed_document xmlagg xmlcomment xmlexists xmlvalidate xpath \
     xpath_exists";
 
+/// Whether a function of PostgreSQL belongs to those that are planned under other names.
+pub(super) fn is_rewritten(name: &str) -> bool {
+    let is_of_family = name.contains('_') || ["unnest", "every", "variance", "stddev", "mod"].contains(&name);
+    is_of_family && NAMES.split(' ').any(|known| known == name)
+}
+
 /// The error for a call of an unknown function.
 pub(super) fn unknown_function(name: &str) -> SqlError {
+    if name == "create_distributed_restore_point" {
+        return SqlError::unsupported("restore points are not supported")
+            .with_hint("There is no restore to a point in time. pg_dump reads one snapshot of the whole cluster.");
+    }
     if NAMES.split(' ').any(|known| known == name) {
         return SqlError::unsupported(format!("function {name} is not supported yet"))
             .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.");

@@ -10,6 +10,7 @@ use meridian_proto::SqlType;
 
 use super::alter::alter_table;
 use super::calls::procedure_call;
+use super::code::statement::{CodeStatement, ROUTINE_WORDS};
 use super::copy::parse_copy;
 use super::cursors::{close, declare, fetch};
 use super::ddl::{identifier, object_name};
@@ -68,6 +69,9 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         Some(Token::LParen) => return query_statement(cursor),
         _ => return Err(cursor.error()),
     };
+    if let Some(code) = CodeStatement::read(cursor, &word)? {
+        return Ok(Statement::Code(code.into()));
+    }
     match word.as_str() {
         "select" | "values" | "with" | "table" => query_statement(cursor),
         "insert" | "update" | "delete" | "merge" => writes::parse_write(cursor),
@@ -112,7 +116,10 @@ fn is_role_at(cursor: &Cursor, place: usize) -> bool {
 
 /// Whether ALTER is about privileges, or about an object that only its owner can be changed of.
 fn has_owner(cursor: &Cursor) -> bool {
-    ["default", "view", "sequence", "schema", "database"].iter().any(|word| cursor.is_word_at(1, word))
+    ["default", "view", "sequence", "schema", "database"]
+        .iter()
+        .chain(&ROUTINE_WORDS)
+        .any(|word| cursor.is_word_at(1, word))
 }
 
 fn dropped(cursor: &Cursor) -> Option<Dropped> {
@@ -142,9 +149,6 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
     match word {
         "drop" | "alter" | "refresh" | "security" => unsupported(format!("{} {second}", word.to_ascii_uppercase())),
         "listen" | "notify" => unsupported(word.to_ascii_uppercase()).with_hint("Poll a table instead."),
-        "do" => {
-            unsupported("DO".to_owned()).with_hint("There is no procedural language. Send the statements themselves.")
-        }
         "cluster" | "reindex" | "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
         _ => cursor.error(),
     }
@@ -193,6 +197,9 @@ fn call(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let mut tokens = vec![TokenWithSpan { token: Token::make_keyword("SELECT"), span: first.span }];
     tokens.extend_from_slice(cursor.rest());
     let query = parse_query(cursor.text, &tokens)?;
+    if let Some(code) = CodeStatement::of_call(&query) {
+        return Ok(Statement::Code(code.into()));
+    }
     let call = procedure_call(&query).ok_or_else(|| syntax_error(cursor.text, cursor.rest().get(1)))?;
     Ok(Statement::Call(call?.into()))
 }
@@ -733,7 +740,7 @@ mod tests {
     fn what_is_not_supported_is_named() {
         let check = |sql: &str, message: &str| assert_eq!(refusal(sql), ("0A000".to_owned(), message.to_owned()));
         check("CREATE MATERIALIZED VIEW v AS SELECT 1", "CREATE MATERIALIZED VIEW is not supported");
-        check("ALTER TABLE t DISABLE TRIGGER a", "ALTER TABLE ... DISABLE TRIGGER a is not supported");
+        check("ALTER TABLE t DISABLE RULE a", "ALTER TABLE ... DISABLE RULE a is not supported");
     }
 
     #[test]

@@ -36,6 +36,8 @@ use meridian_proto::types::SQL_TYPE_KEY;
 
 use super::aliases::set_apart;
 use super::awaited_sorts::project_awaited_keys;
+use super::calls::Callable;
+use super::code::calls::{Binding, Bound, CallName, Place, calls_any};
 use super::comparisons::Comparisons;
 use super::decorrelate::Decorrelate;
 use super::dependencies::IndependentRelations;
@@ -57,7 +59,7 @@ use super::guards::guard_plan;
 use super::holes::{HoleTypes, Opening};
 use super::identifiers::{Identifiers, Objects, write_out};
 use super::lateral_sets::LateralSets;
-use super::missing::unknown_function;
+use super::missing::{is_rewritten, unknown_function};
 use super::multisets::Multisets;
 use super::names::{HIDDEN, shown};
 use super::null_keys::with_null_keys;
@@ -96,6 +98,21 @@ pub(crate) trait Relations: Send + Sync {
 
     /// A function about tables or chunks.
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>>;
+
+    /// Whether a user's routine has this name.
+    fn has_routine(&self, _name: &str) -> bool {
+        false
+    }
+
+    /// The call of a user's function; `None` if there is no such function.
+    fn bind_call(
+        &self,
+        _call: &CallName,
+        _place: Place,
+        _environment: &Arc<Environment>,
+    ) -> Result<Option<Binding>, SqlError> {
+        Ok(None)
+    }
 
     /// The rows of a catalog function without arguments.
     fn table_function(&self, name: &str) -> Option<Arc<dyn TableProvider>>;
@@ -263,6 +280,7 @@ pub(crate) struct Planning<'a> {
     /// Numbers of the parameters that are arguments of set-returning functions, with their types where the function
     /// determines them. Those parameters do not appear in the plan.
     arguments: Mutex<BTreeMap<usize, Option<SqlType>>>,
+    bound: Bound,
 }
 
 impl<'a> Planning<'a> {
@@ -280,6 +298,7 @@ impl<'a> Planning<'a> {
             values: None,
             opening: None,
             arguments: Mutex::default(),
+            bound: Bound::default(),
         }
     }
 
@@ -342,6 +361,8 @@ impl<'a> Planning<'a> {
 
     /// Plans a query, without analyzer rules. `types` are the types of the parameters, as far as they are known.
     pub(crate) fn query(&self, query: &ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan, SqlError> {
+        let bound = self.with_user_calls(query)?;
+        let query = bound.as_ref().unwrap_or(query);
         let columns_of = |query: &ast::Query| -> Option<Vec<String>> {
             let plan = self.query(query, types).ok()?;
             Some(plan.schema().fields().iter().map(|field| field.name().clone()).collect())
@@ -356,6 +377,31 @@ impl<'a> Planning<'a> {
             }
             planned => Ok(planned?),
         }
+    }
+
+    /// A copy of a tree with the calls of users' functions bound; `None` if it has none.
+    fn with_user_calls<T: ast::Visit + ast::VisitMut + Clone>(&self, tree: &T) -> Result<Option<T>, SqlError> {
+        if !calls_any(tree, &|name| self.relations.has_routine(name)) {
+            return Ok(None);
+        }
+        let bind = |call: &CallName, place| match call.name.schema.is_none() && self.is_built_in(&call.name.name) {
+            true => Ok(None),
+            false => self.relations.bind_call(call, place, &self.environment),
+        };
+        let mut tree = tree.clone();
+        for (number, sql_type) in self.bound.rewrite(&mut tree, &bind)? {
+            self.tell_argument(&format!("${number}"), &sql_type);
+        }
+        Ok(Some(tree))
+    }
+
+    /// Whether a built-in function has this name. No user's function can take its place in the statements of others.
+    pub(crate) fn is_built_in(&self, name: &str) -> bool {
+        self.get_function_meta(name).is_some()
+            || self.get_aggregate_meta(name).is_some()
+            || self.get_window_meta(name).is_some()
+            || Callable::find(name).is_some()
+            || is_rewritten(name)
     }
 
     fn rewritten_query(&self, mut query: ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan> {
@@ -376,7 +422,7 @@ impl<'a> Planning<'a> {
         schema: &DFSchema,
         types: &[Option<SqlType>],
     ) -> Result<Expr, SqlError> {
-        let expr = rewrite_expression(expr)?;
+        let expr = rewrite_expression(self.with_user_calls(expr)?.as_ref().unwrap_or(expr))?;
         let planner = SqlToRel::new_with_options(self, Self::options());
         Ok(planner.sql_to_expr(expr, schema, &mut Self::planner_context(types))?)
     }
@@ -706,6 +752,9 @@ impl ContextProvider for Planning<'_> {
     }
 
     fn get_function_meta(&self, name: &str) -> Option<Arc<ScalarUDF>> {
+        if let Some(function) = self.bound.find(name) {
+            return Some(function);
+        }
         if let Some(name) = name.strip_prefix(HIDDEN)
             && let Some(function) = untyped::find(name).or_else(|| record::find(name)).or_else(|| scalar_function(name))
         {

@@ -447,6 +447,8 @@ fn postgres_name(name: &str) -> Option<String> {
         "variance" => "var_samp",
         "stddev" => "stddev_samp",
         "array_cat" => "array_concat",
+        "jsonb_object_field" => "jsonb_extract_path",
+        "jsonb_object_field_text" => "jsonb_extract_path_text",
         // json and jsonb are one type here.
         "to_json" | "array_to_json" | "row_to_json" => "to_jsonb",
         name => {

@@ -3,6 +3,8 @@
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::role::{ObjectClass, Privileges};
 
+use super::code::routine::RoutineName;
+use super::code::statement::ROUTINE_WORDS;
 use super::statement::{Name, SetValue, Statement};
 use super::tokens::Cursor;
 use crate::error::SqlError;
@@ -107,7 +109,9 @@ pub enum Targets {
     Objects(Vec<Target>),
     /// ALL TABLES IN SCHEMA and the like; also of default privileges, with no schema.
     AllIn(ObjectClass, Vec<String>),
-    /// Functions and types, which everybody may use.
+    /// ALL FUNCTIONS or, with the flag, ALL PROCEDURES IN SCHEMA.
+    RoutinesIn(bool, Vec<String>),
+    /// Types and languages, which everybody may use.
     Open,
 }
 
@@ -116,6 +120,7 @@ pub enum Target {
     Relation(ObjectClass, Name),
     Schema(String),
     Database(String),
+    Routine(RoutineName),
 }
 
 fn statement(role: RoleStatement) -> Statement {
@@ -232,6 +237,7 @@ pub(super) fn alter(cursor: &mut Cursor) -> Result<Statement, SqlError> {
                 "view" => Target::Relation(ObjectClass::Relation, name(cursor)?),
                 "sequence" => Target::Relation(ObjectClass::Sequence, name(cursor)?),
                 "schema" => Target::Schema(cursor.identifier()?),
+                word if ROUTINE_WORDS.contains(&word) => Target::Routine(RoutineName::read(cursor, word)?),
                 _ => Target::Database(cursor.identifier()?),
             };
             if !cursor.eat_words(&["owner", "to"]) {
@@ -386,16 +392,23 @@ fn privilege(cursor: &mut Cursor) -> Result<Privileges, SqlError> {
 
 fn targets(cursor: &mut Cursor) -> Result<Targets, SqlError> {
     if cursor.eat_word("all") {
+        let (of_functions, of_procedures) = (cursor.is_word("functions"), cursor.is_word("procedures"));
         let class = default_class(cursor)?;
         cursor.expect_word("in")?;
         cursor.expect_word("schema")?;
         let schemas = list(cursor, |cursor| cursor.identifier())?;
         return Ok(match class {
+            _ if of_functions || of_procedures => Targets::RoutinesIn(of_procedures, schemas),
             Targets::AllIn(class, _) => Targets::AllIn(class, schemas),
             other => other,
         });
     }
-    for word in ["function", "procedure", "routine", "type", "domain", "language"] {
+    if !cursor.is_word_at(1, "to")
+        && let Some(word) = ROUTINE_WORDS.iter().find(|word| cursor.eat_word(word))
+    {
+        return list(cursor, |cursor| RoutineName::read(cursor, word).map(Target::Routine)).map(Targets::Objects);
+    }
+    for word in ["type", "domain", "language"] {
         if cursor.is_word(word) && !cursor.is_word_at(1, "to") {
             // Up to TO or FROM.
             while !cursor.is_end() && !cursor.is_word("to") && !cursor.is_word("from") {
@@ -422,7 +435,8 @@ fn default_class(cursor: &mut Cursor) -> Result<Targets, SqlError> {
         "tables" => Targets::AllIn(ObjectClass::Relation, vec![]),
         "sequences" => Targets::AllIn(ObjectClass::Sequence, vec![]),
         "schemas" => Targets::AllIn(ObjectClass::Schema, vec![]),
-        "functions" | "procedures" | "routines" | "types" => Targets::Open,
+        "functions" | "procedures" | "routines" => Targets::AllIn(ObjectClass::Routine, vec![]),
+        "types" => Targets::Open,
         _ => return Err(cursor.error()),
     })
 }
@@ -434,8 +448,10 @@ fn check_kind(privileges: Option<Privileges>, targets: &Targets) -> Result<(), S
         Targets::Objects(objects) => match objects.first() {
             Some(Target::Relation(class, _)) => *class,
             Some(Target::Schema(_)) => ObjectClass::Schema,
+            Some(Target::Routine(_)) => ObjectClass::Routine,
             _ => ObjectClass::Database,
         },
+        Targets::RoutinesIn(..) => ObjectClass::Routine,
         Targets::Open => return Ok(()),
     };
     // GRANT USAGE ON t is right if t turns out to be a sequence.
@@ -446,6 +462,7 @@ fn check_kind(privileges: Option<Privileges>, targets: &Targets) -> Result<(), S
         ObjectClass::Sequence => "sequence",
         ObjectClass::Schema => "schema",
         ObjectClass::Database => "database",
+        ObjectClass::Routine => "function",
     };
     Err(SqlError::new("0LP01", format!("invalid privilege type {wrong} for {kind}")))
 }
@@ -503,7 +520,7 @@ mod tests {
         );
         let all = Targets::AllIn(ObjectClass::Relation, vec!["public".to_owned()]);
         assert_eq!(targets("REVOKE ALL PRIVILEGES ON ALL TABLES IN SCHEMA public FROM a"), (None, all, false));
-        assert_eq!(targets("GRANT EXECUTE ON FUNCTION f(int) TO a").1, Targets::Open);
+        assert_eq!(targets("GRANT USAGE ON TYPE t TO a").1, Targets::Open);
         let schema = Targets::Objects(vec![Target::Schema("s".to_owned())]);
         assert_eq!(targets("GRANT USAGE ON SCHEMA s TO a").1, schema);
         assert_eq!(refused("GRANT CONNECT ON t TO a"), "0LP01");

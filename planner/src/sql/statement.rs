@@ -11,6 +11,7 @@ use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, SqlType};
 
 use super::change::Change;
+use super::code::statement::CodeStatement;
 use super::constraints::ConstraintSpec;
 use super::cut::Cut;
 use super::insert_values::Values;
@@ -70,6 +71,8 @@ pub enum Statement {
     Role(Arc<RoleStatement>),
     /// CALL of a procedure, as the query that calls it as a function.
     Call(Arc<ast::Query>),
+    /// DO, CALL of a user's procedure, and definitions of routines and triggers.
+    Code(Arc<CodeStatement>),
     Begin {
         modes: TransactionModes,
         /// Whether the statement was written as START TRANSACTION. The command tag repeats that.
@@ -399,6 +402,8 @@ pub enum Dropped {
     Schema,
     Index,
     Type,
+    Function,
+    Trigger,
 }
 
 impl Dropped {
@@ -411,6 +416,8 @@ impl Dropped {
             Self::Schema => "schema",
             Self::Index => "index",
             Self::Type => "type",
+            Self::Function => "function",
+            Self::Trigger => "trigger",
         }
     }
 

@@ -4,8 +4,8 @@ use arrow::datatypes::IntervalMonthDayNano;
 
 use super::{ConvertError, into_all, required};
 use crate::command::{AlterJob, ChangeDimensions, DimensionChange, JobFailure};
-use crate::ids::{ChunkId, Epoch, Incarnation, JobId, NodeId, TableId};
-use crate::job::{Job, JobError, JobHistory, Lease, Schedule};
+use crate::ids::{ChunkId, Epoch, Incarnation, JobId, NodeId, RoleId, TableId};
+use crate::job::{Action, Job, JobError, JobHistory, Lease, Schedule};
 use crate::time::TimeUs;
 use crate::wire;
 
@@ -59,6 +59,7 @@ impl From<Job> for wire::Job {
             schedule: Some(job.schedule.into()),
             is_scheduled: job.is_scheduled,
             history: Some(job.history.into()),
+            action: job.action.map(Into::into),
         }
     }
 }
@@ -75,7 +76,20 @@ impl TryFrom<wire::Job> for Job {
             schedule: required(wire.schedule, "schedule")?.try_into()?,
             is_scheduled: wire.is_scheduled,
             history: wire.history.unwrap_or_default().into(),
+            action: wire.action.map(Into::into),
         })
+    }
+}
+
+impl From<Action> for wire::JobAction {
+    fn from(action: Action) -> Self {
+        Self { owner: action.owner.0, check: action.check }
+    }
+}
+
+impl From<wire::JobAction> for Action {
+    fn from(wire: wire::JobAction) -> Self {
+        Self { owner: RoleId(wire.owner), check: wire.check }
     }
 }
 
@@ -137,6 +151,7 @@ impl From<AlterJob> for wire::AlterJob {
             schedule: Some(alter.schedule.into()),
             is_scheduled: alter.is_scheduled,
             next_start: alter.next_start.map(|time| time.0),
+            action: alter.action.map(Into::into),
         }
     }
 }
@@ -151,6 +166,7 @@ impl TryFrom<wire::AlterJob> for AlterJob {
             schedule: required(wire.schedule, "schedule")?.try_into()?,
             is_scheduled: wire.is_scheduled,
             next_start: wire.next_start.map(TimeUs),
+            action: wire.action.map(Into::into),
         })
     }
 }
@@ -232,6 +248,7 @@ mod tests {
             ..JobHistory::default()
         };
         Job {
+            action: Some(Action { owner: RoleId(7), check: Some("public.check".to_owned()) }),
             id: JobId(1000),
             procedure: "policy_retention".into(),
             table: TableId(16_384),
@@ -248,7 +265,8 @@ mod tests {
         assert_eq!(Noun::try_from(wire::Noun::from(noun.clone())), Ok(noun));
         let id = JobId(1000);
         let (schedule, config) = (job().schedule, "{}".to_owned());
-        let alter = AlterJob { id, config, schedule, is_scheduled: false, next_start: Some(TimeUs(9)) };
+        let alter =
+            AlterJob { id, config, schedule, is_scheduled: false, next_start: Some(TimeUs(9)), action: job().action };
         let change = |change| {
             let sealed = vec![(ChunkId(1), Epoch(2))];
             Command::ChangeDimensions(ChangeDimensions { namespace: "a".into(), table: "b".into(), change, sealed })

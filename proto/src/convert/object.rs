@@ -2,7 +2,7 @@
 
 use super::{ConvertError, error, narrow, required};
 use crate::ids::{ColumnId, TableId};
-use crate::object::{Comment, Object, ObjectKind, Sequence, View};
+use crate::object::{Comment, Object, ObjectKind, Sequence, StoredRoutine, Trigger, View};
 use crate::types::SqlType;
 use crate::wire;
 
@@ -14,6 +14,10 @@ impl From<Object> for wire::Object {
             ObjectKind::View(view) => Wire::View(view.into()),
             ObjectKind::Schema => Wire::Schema(wire::Done {}),
             ObjectKind::Enum(labels) => Wire::Labels(wire::EnumLabels { labels }),
+            ObjectKind::Routine(StoredRoutine { name, definition }) => {
+                Wire::Routine(wire::Routine { name, definition })
+            }
+            ObjectKind::Trigger(trigger) => Wire::Trigger(trigger.into()),
         };
         Self { oid: object.oid, namespace: object.namespace, name: object.name, kind: Some(kind) }
     }
@@ -29,6 +33,10 @@ impl TryFrom<wire::Object> for Object {
             Wire::View(view) => ObjectKind::View(view.try_into()?),
             Wire::Schema(_) => ObjectKind::Schema,
             Wire::Labels(labels) => ObjectKind::Enum(labels.labels),
+            Wire::Routine(wire::Routine { name, definition }) => {
+                ObjectKind::Routine(StoredRoutine { name, definition })
+            }
+            Wire::Trigger(trigger) => ObjectKind::Trigger(trigger.into()),
         };
         Ok(Self { oid: wire.oid, namespace: wire.namespace, name: wire.name, kind })
     }
@@ -92,6 +100,64 @@ impl TryFrom<wire::Sequence> for Sequence {
             cycles: wire.cycles,
             owner: owner.transpose()?,
         })
+    }
+}
+
+impl From<Trigger> for wire::Trigger {
+    fn from(trigger: Trigger) -> Self {
+        let Trigger {
+            name,
+            table,
+            function,
+            events,
+            is_before,
+            is_for_rows,
+            is_enabled,
+            columns,
+            condition,
+            arguments,
+        } = trigger;
+        Self {
+            name,
+            table: table.0,
+            function,
+            events,
+            is_before,
+            is_for_rows,
+            is_enabled,
+            columns,
+            condition,
+            arguments,
+        }
+    }
+}
+
+impl From<wire::Trigger> for Trigger {
+    fn from(wire: wire::Trigger) -> Self {
+        let wire::Trigger {
+            name,
+            table,
+            function,
+            events,
+            is_before,
+            is_for_rows,
+            is_enabled,
+            columns,
+            condition,
+            arguments,
+        } = wire;
+        Self {
+            name,
+            table: TableId(table),
+            function,
+            events,
+            is_before,
+            is_for_rows,
+            is_enabled,
+            columns,
+            condition,
+            arguments,
+        }
     }
 }
 

@@ -89,6 +89,7 @@ impl From<DefaultGrant> for wire::DefaultGrant {
             ObjectClass::Sequence => wire::ObjectClass::Sequence,
             ObjectClass::Schema => wire::ObjectClass::Schema,
             ObjectClass::Database => wire::ObjectClass::Database,
+            ObjectClass::Routine => wire::ObjectClass::Routine,
         };
         Self { namespace: default.namespace, class: class.into(), grant: Some(default.grant.into()) }
     }
@@ -103,6 +104,7 @@ impl TryFrom<wire::DefaultGrant> for DefaultGrant {
             wire::ObjectClass::Sequence => ObjectClass::Sequence,
             wire::ObjectClass::Schema => ObjectClass::Schema,
             wire::ObjectClass::Database => ObjectClass::Database,
+            wire::ObjectClass::Routine => ObjectClass::Routine,
             wire::ObjectClass::Unspecified => return error("default privileges of no class"),
         };
         Ok(Self { namespace: wire.namespace, class, grant: required(wire.grant, "grant")?.try_into()? })

@@ -1,6 +1,11 @@
 //! Compression through SQL: the rows stay what they were through compress, new rows, recompress, decompress, restarts
 //! and kills; sizes and views tell what happened; what cannot be is refused as TimescaleDB does.
 
+// covers function: compress_chunk, decompress_chunk, recompress_chunk, chunk_compression_stats
+// covers function: hypertable_compression_stats, hypertable_size, hypertable_detailed_size, chunks_detailed_size
+// covers function: approximate_row_count
+// covers view: timescaledb_information.compression_settings, timescaledb_information.hypertables
+
 use std::time::{Duration, Instant};
 
 use tokio_postgres::SimpleQueryMessage;

@@ -1,5 +1,7 @@
 //! Gap filling over chunks on several nodes, on fresh and on compressed ones. The expected rows are worked out by hand.
 
+// covers function: time_bucket_gapfill, locf, interpolate
+
 use crate::common::{Cluster, Node, Sql};
 
 /// Three days of two devices. `a` has a value every twelve hours, but none on the second day; `b` has one on each day,

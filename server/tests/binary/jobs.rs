@@ -1,6 +1,12 @@
 //! Chunk management, policies and jobs: chunks that are dropped, widths that change, and jobs that run by themselves,
 //! once on all nodes together, also when the node that runs one is killed.
 
+// covers function: drop_chunks, show_chunks, set_chunk_time_interval, add_dimension, set_number_partitions
+// covers function: add_retention_policy, remove_retention_policy, add_compression_policy
+// covers function: remove_compression_policy, alter_job, run_job
+// covers view: timescaledb_information.job_stats, timescaledb_information.job_errors
+// covers view: timescaledb_information.dimensions, timescaledb_information.chunks
+
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,8 @@
 //! Queries that leaves of their own answer: the same rows as the plain scan gives, from segments, from fresh rows and
 //! from both, and EXPLAIN says which leaf it was.
 
+// covers function: time_bucket, first, last
+
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 

@@ -1,11 +1,11 @@
 //! The SQL files of `scenarios/`, each line answered as PostgreSQL 15 answers it.
 //!
-//! A line must succeed unless it ends with `-- fails`. A line that starts with `--!` goes to Meridian alone. The
-//! hypertable of a file is named `m`.
+//! A line must succeed unless it ends with `-- fails`. A line that starts with `--!` goes to Meridian alone. It may
+//! end with its answer: `--> a|b; c|d` for rows, `--> error 42883`. The hypertable of a file is named `m`.
 
 use std::path::Path;
 
-use crate::common::{Cluster, Node, Postgres, Sql, Twins};
+use crate::common::{Cluster, Node, Postgres, Sql, Twins, error_of, sqlstate_of};
 
 #[tokio::test]
 async fn one_node_with_fresh_chunks() {
@@ -48,7 +48,11 @@ async fn run(twins: &Twins, text: &str, compresses: bool) -> Vec<String> {
         ["CREATE SCHEMA s; SET search_path = s"].into_iter().chain(text.lines()).chain(["DROP SCHEMA s CASCADE"]);
     for (number, line) in lines.enumerate() {
         if let Some(statement) = line.strip_prefix("--!") {
-            twins.ours.run(statement).await;
+            differences.extend(
+                run_alone(&twins.ours, statement)
+                    .await
+                    .map(|answer| format!("{number}: {line}\n  Meridian:   {answer}")),
+            );
         }
         if line.is_empty() || line.starts_with("--") {
             continue;
@@ -64,4 +68,14 @@ async fn run(twins: &Twins, text: &str, compresses: bool) -> Vec<String> {
         }
     }
     differences
+}
+
+/// Meridian's answer to a line for it alone, if that is not the expected one.
+async fn run_alone(sql: &Sql, line: &str) -> Option<String> {
+    let (statement, expected) =
+        line.rsplit_once(" -->").map_or((line, None), |(statement, answer)| (statement, Some(answer.trim())));
+    match sql.try_rows(statement).await {
+        Ok(rows) => Some(rows.join("; ")).filter(|rows| expected.is_some_and(|expected| rows != expected)),
+        Err(error) => (expected != Some(format!("error {}", sqlstate_of(&error)).as_str())).then(|| error_of(&error)),
+    }
 }

@@ -1,4 +1,4 @@
-//! Functions on single jobs: `add_job`, `alter_job`, `delete_job`, `run_job`.
+//! Functions on single jobs: `add_job`, `alter_job`, `delete_job`.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -7,9 +7,10 @@ use bytes::Bytes;
 use datafusion::scalar::ScalarValue;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{AlterJob, Command};
-use meridian_proto::job::{Job, Schedule, no_time};
+use meridian_proto::job::{Action, Job, Schedule, no_time};
 use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
 
+use super::actions::{NewAction, check_of};
 use super::policies::{Policy, Task, check_interval, create, full_config};
 use super::{Answer, Call, nothing};
 use crate::error::SqlError;
@@ -51,10 +52,25 @@ impl StatementCatalog {
         self.tables().into_iter().find(|table| table.id == job.table)
     }
 
-    /// The owner of a job, which is the owner of its hypertable.
+    /// The job with this id. `verb` is what the statement's role must be allowed to do with it.
+    pub(crate) fn own_job(&self, id: Option<i32>, verb: &str) -> Result<Arc<Job>, SqlError> {
+        let id = id.ok_or_else(|| SqlError::new("22023", "job ID cannot be NULL"))?;
+        let found = self.jobs().into_iter().find(|job| i64::from(job.id.0) == i64::from(id));
+        let job = found.ok_or_else(|| SqlError::new("42704", format!("job {id} not found")))?;
+        let (owner, name) = self.owner_of_job(&job);
+        if self.actor.acts_as(owner) {
+            return Ok(job);
+        }
+        let user = &self.actor.name;
+        let detail = format!("Job {id} is owned by role \"{name}\" but user \"{user}\" does not belong to that role.");
+        Err(SqlError::new("42501", format!("insufficient permissions to {verb} job {id}")).with_detail(detail))
+    }
+
+    /// The owner of a job. A policy belongs to the owner of its hypertable.
     pub(super) fn owner_of_job(&self, job: &Job) -> (RoleId, String) {
         let own = self.overlay.created.contains(&job.table);
         let owner = if own { self.actor.role } else { self.view.access(job.table.0).owner };
+        let owner = job.action.as_ref().map_or(owner, |action| action.owner);
         (owner, role_name(&self.view, owner).unwrap_or_default())
     }
 }
@@ -62,53 +78,35 @@ impl StatementCatalog {
 fn altered(job: &Job, alter: &AlterJob) -> Job {
     let mut job = job.clone();
     (job.config, job.schedule, job.is_scheduled) = (alter.config.clone(), alter.schedule.clone(), alter.is_scheduled);
+    job.action.clone_from(&alter.action);
     job.history.next_start = alter.next_start.or(job.history.next_start);
     job
 }
 
 impl Call {
-    /// The job that the next argument names. `verb` is what the statement's role must be allowed to do with it.
     fn job(&mut self, verb: &str) -> Result<Arc<Job>, SqlError> {
-        let id = self.integer()?.ok_or_else(|| SqlError::new("22023", "job ID cannot be NULL"))?;
-        let found = self.catalog.jobs().into_iter().find(|job| i64::from(job.id.0) == i64::from(id));
-        let job = found.ok_or_else(|| SqlError::new("42704", format!("job {id} not found")))?;
-        let (owner, name) = self.catalog.owner_of_job(&job);
-        if self.catalog.actor.acts_as(owner) {
-            return Ok(job);
-        }
-        let user = &self.catalog.actor.name;
-        let detail = format!("Job {id} is owned by role \"{name}\" but user \"{user}\" does not belong to that role.");
-        Err(SqlError::new("42501", format!("insufficient permissions to {verb} job {id}")).with_detail(detail))
+        let id = self.integer()?;
+        self.catalog.own_job(id, verb)
     }
+}
 
-    /// The policy whose procedure the next argument names.
-    fn procedure(&mut self) -> Result<Policy, SqlError> {
-        let missing = || SqlError::new("22023", "function or procedure cannot be NULL");
-        let name = self.text()?.ok_or_else(missing)?;
-        Policy::of_procedure(&name).ok_or_else(|| {
-            SqlError::new("42883", format!("function \"{name}\" does not exist"))
-                .with_hint("Jobs can call _timescaledb_functions.policy_retention and policy_compression.")
-        })
-    }
-
-    /// Reads the function that checks a configuration. Only the built-in ones exist, and they always run.
-    fn check_function(&mut self) -> Result<(), SqlError> {
-        let Some(name) = self.text()? else { return Ok(()) };
-        let checked = name.strip_suffix("_check").and_then(Policy::of_procedure);
-        checked.map(|_| ()).ok_or_else(|| SqlError::new("42883", format!("function \"{name}\" does not exist")))
+/// Refuses any check of a policy's configuration but the built-in one, which always runs.
+fn check_built_in(check: Option<&str>) -> Result<(), SqlError> {
+    match check.filter(|name| name.strip_suffix("_check").and_then(Policy::of_procedure).is_none()) {
+        Some(name) => Err(SqlError::new("42883", format!("function \"{name}\" is not the check of a policy"))),
+        None => Ok(()),
     }
 }
 
 pub(super) async fn add_job(mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
-    let policy = call.procedure()?;
+    let procedure = call.text()?.ok_or_else(|| SqlError::new("22023", "function or procedure cannot be NULL"))?;
     let interval = call.interval()?.ok_or_else(|| SqlError::new("22023", "schedule interval cannot be NULL"))?;
-    let config = call.json()?.ok_or_else(|| SqlError::new("XX000", "config must not be NULL"))?;
+    let config = call.json()?;
     let (initial_start, is_scheduled) = (call.time()?, call.flag()?.unwrap_or(true));
-    call.check_function()?;
+    let check = call.text()?;
     let (is_fixed, time_zone) = (call.flag()?.unwrap_or(true), call.time_zone()?);
     check_interval(interval, is_fixed)?;
-    let task = Task::read(policy, &config, &call.catalog)?;
     let now = TimeUs(call.environment.statement_us);
     let schedule = Schedule {
         interval,
@@ -119,7 +117,15 @@ pub(super) async fn add_job(mut call: Call) -> Answer {
         retries_max: -1,
         retry_period: arrow::datatypes::IntervalMonthDayNano { nanoseconds: RETRY_S * 1_000_000_000, ..no_time() },
     };
-    let id = create(&call, policy, &task.table, task.config, schedule, is_scheduled).await?;
+    let id = match Policy::of_procedure(&procedure) {
+        None => call.add_action(NewAction { procedure, check, config, schedule, is_scheduled }).await?,
+        Some(policy) => {
+            check_built_in(check.as_deref())?;
+            let config = config.ok_or_else(|| SqlError::new("XX000", "config must not be NULL"))?;
+            let task = Task::read(policy, &config, &call.catalog)?;
+            create(&call, policy, &task.table, task.config, schedule, is_scheduled).await?
+        }
+    };
     Ok(ScalarValue::Int32(i32::try_from(id.0).ok()))
 }
 
@@ -130,17 +136,6 @@ pub(super) async fn delete_job(mut call: Call) -> Answer {
     Ok(nothing())
 }
 
-/// Runs a job now, in this session. As in TimescaleDB, its statistics do not count this.
-pub(super) async fn run_job(mut call: Call) -> Answer {
-    call.environment.check_may_write(call.name)?;
-    let job = call.job("run")?;
-    let missing = || SqlError::new("42883", format!("procedure {} does not exist", job.procedure));
-    let policy = Policy::of_procedure(&job.procedure).ok_or_else(missing)?;
-    let config = full_config(&job, call.catalog.table_of_job(&job).as_deref());
-    Task::read(policy, &config, &call.catalog)?.run(&call.catalog, &call.environment).await?;
-    Ok(nothing())
-}
-
 /// Changes a job. Answers its new definition; `None` if there is no such job and `if_exists` is set.
 pub(in crate::exec) async fn alter_job(mut call: Call) -> Result<Option<Row>, SqlError> {
     call.environment.check_may_write(call.name)?;
@@ -148,7 +143,7 @@ pub(in crate::exec) async fn alter_job(mut call: Call) -> Result<Option<Row>, Sq
     let (interval, runtime_max, retries_max) = (call.interval()?, call.interval()?, call.integer()?);
     let (retry_period, is_scheduled, config) = (call.interval()?, call.flag()?, call.json()?);
     let (mut next_start, if_exists) = (call.time()?, call.flag()?.unwrap_or(false));
-    call.check_function()?;
+    let check = call.text()?;
     let (is_fixed, initial_start, time_zone) = (call.flag()?, call.time()?, call.time_zone()?);
     let job = match found {
         Ok(job) => job,
@@ -175,8 +170,17 @@ pub(in crate::exec) async fn alter_job(mut call: Call) -> Result<Option<Row>, Sq
         let from = if schedule.is_fixed { Some(now) } else { job.history.last_finish };
         next_start = from.map(|from| schedule::after_success(&schedule, from));
     }
+    let action = match &job.action {
+        Some(action) if check.is_some() || config.is_some() => {
+            let check = call
+                .check_config(check.as_deref().or(action.check.as_deref()), config.as_ref().unwrap_or(&job.config))?;
+            Some(Action { check, ..action.clone() })
+        }
+        action => check_built_in(check.as_deref()).map(|()| action.clone())?,
+    };
     let config = match config {
         None => job.config.clone(),
+        Some(config) if action.is_some() => config,
         Some(config) => {
             let policy = Policy::of_procedure(&job.procedure);
             let policy = policy.ok_or_else(|| SqlError::unsupported("the job's procedure is not known here"))?;
@@ -188,7 +192,7 @@ pub(in crate::exec) async fn alter_job(mut call: Call) -> Result<Option<Row>, Sq
         }
     };
     let is_scheduled = is_scheduled.unwrap_or(job.is_scheduled);
-    let alter = AlterJob { id: job.id, config, schedule, is_scheduled, next_start };
+    let alter = AlterJob { id: job.id, config, schedule, is_scheduled, next_start, action };
     let row = job_row(&altered(&job, &alter), &call.catalog);
     call.catalog.change(Command::AlterJob(Box::new(alter))).await?;
     Ok(Some(row))
@@ -215,7 +219,7 @@ fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
         ScalarValue::Boolean(Some(job.is_scheduled)),
         config_value(job, catalog),
         time_value(job.history.next_start),
-        text(format!("_timescaledb_functions.{}_check", job.procedure)),
+        ScalarValue::Utf8(check_of(job)),
         ScalarValue::Boolean(Some(schedule.is_fixed)),
         time_value(schedule.initial_start),
         ScalarValue::Utf8(schedule.time_zone.clone()),
@@ -224,7 +228,8 @@ fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
 
 /// The configuration as a jsonb.
 pub(super) fn config_value(job: &Job, catalog: &StatementCatalog) -> ScalarValue {
-    let config = full_config(job, catalog.table_of_job(job).as_deref());
+    let config =
+        if job.action.is_some() { job.config.clone() } else { full_config(job, catalog.table_of_job(job).as_deref()) };
     let format = meridian_pgtypes::Format::default();
     let read = meridian_pgtypes::from_text(&SqlType::Jsonb, &Bytes::from(config), &format);
     read.ok().and_then(|array| ScalarValue::try_from_array(&array, 0).ok()).unwrap_or(ScalarValue::Utf8(None))

@@ -166,6 +166,7 @@ pub(super) async fn create(
         schedule,
         is_scheduled,
         history: JobHistory { next_start: Some(next_start), ..JobHistory::default() },
+        action: None,
     };
     call.catalog.change(Command::CreateJob(Box::new(job))).await?;
     Ok(id)
@@ -222,6 +223,9 @@ pub(super) fn full_config(job: &Job, table: Option<&Table>) -> String {
 
 /// The statement that a run of a job executes, and the name under which it runs.
 pub(crate) fn call_of(job: &Job, view: &CatalogView) -> (String, String) {
+    if job.action.is_some() {
+        return (format!("CALL run_job({})", job.id), application_name(job));
+    }
     let config = full_config(job, view.table(job.table).map(AsRef::as_ref)).replace('\'', "''");
     (format!("CALL _timescaledb_functions.{}({}, '{config}')", job.procedure, job.id), application_name(job))
 }

@@ -4,14 +4,15 @@ use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
 use meridian_proto::job::{Job, Lease};
 
+use super::actions::{check_of, procedure_of};
 use super::jobs::{config_value, time_value};
 use super::policies::application_name;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::virtual_table::{Row, count, text};
+use crate::sql::statement::Name;
 
 type Columns = &'static [(&'static str, SqlType)];
 
-const FUNCTIONS_SCHEMA: &str = "_timescaledb_functions";
 const NULL_TEXT: ScalarValue = ScalarValue::Utf8(None);
 
 const JOBS: Columns = &[
@@ -91,6 +92,8 @@ fn hypertable(job: &Job, catalog: &StatementCatalog) -> [ScalarValue; 2] {
 
 fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
     let schedule = &job.schedule;
+    let (check_schema, check_name) =
+        check_of(job).and_then(|path| Name::parse(&path).ok()).map(|of| (of.schema, of.name)).unzip();
     let [schema, name] = hypertable(job, catalog);
     vec![
         id(job),
@@ -99,8 +102,8 @@ fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
         ScalarValue::IntervalMonthDayNano(Some(schedule.runtime_max)),
         ScalarValue::Int32(Some(schedule.retries_max)),
         ScalarValue::IntervalMonthDayNano(Some(schedule.retry_period)),
-        text(FUNCTIONS_SCHEMA),
-        text(&job.procedure),
+        ScalarValue::Utf8(procedure_of(job).schema),
+        text(procedure_of(job).name),
         text(catalog.owner_of_job(job).1),
         ScalarValue::Boolean(Some(job.is_scheduled)),
         ScalarValue::Boolean(Some(schedule.is_fixed)),
@@ -109,8 +112,8 @@ fn job_row(job: &Job, catalog: &StatementCatalog) -> Row {
         time_value(schedule.initial_start),
         schema,
         name,
-        text(FUNCTIONS_SCHEMA),
-        text(format!("{}_check", job.procedure)),
+        ScalarValue::Utf8(check_schema.flatten()),
+        ScalarValue::Utf8(check_name),
     ]
 }
 
@@ -153,8 +156,8 @@ fn error_rows(job: &Job) -> Vec<Row> {
     let row = |error: &meridian_proto::job::JobError| {
         vec![
             id(job),
-            text(FUNCTIONS_SCHEMA),
-            text(&job.procedure),
+            ScalarValue::Utf8(procedure_of(job).schema),
+            text(procedure_of(job).name),
             // Runs have no process of their own.
             ScalarValue::Int32(None),
             time_value(Some(error.start)),

@@ -4,6 +4,7 @@ use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass};
 use meridian_proto::workspace::workspace_of;
 
+use super::code::PG_PROC;
 use super::fixed::functions;
 use super::relations::{ColumnRow, RelationKind, RelationRow, SCHEMAS, built_in, of_statement, schema_oid, schemas};
 use super::types::type_row;
@@ -27,7 +28,6 @@ const UTF8: i32 = 6;
 pub(super) const PG_CLASS: u32 = 1259;
 const PG_EXTENSION: u32 = 3079;
 const PG_NAMESPACE: u32 = 2615;
-const PG_PROC: u32 = 1255;
 /// Maximum number of columns of a table in PostgreSQL.
 const COLUMNS_MAX: u32 = 1600;
 const ROW_ESTIMATE_UNKNOWN: i64 = -1;

@@ -7,6 +7,7 @@ use meridian_proto::object::ObjectKind;
 use meridian_proto::role::PUBLIC_SCHEMA_OID;
 use meridian_proto::{ColumnId, TableId};
 
+use super::code::{PG_PROC, PG_TRIGGER};
 use super::values::Named;
 use crate::exec::catalog::StatementCatalog;
 
@@ -62,6 +63,8 @@ fn classes(catalog: &StatementCatalog) -> HashMap<u32, u32> {
     classes.extend(catalog.objects().iter().map(|object| match object.kind {
         ObjectKind::Schema => (object.oid, PG_NAMESPACE),
         ObjectKind::Enum(_) => (object.oid, PG_TYPE),
+        ObjectKind::Routine(_) => (object.oid, PG_PROC),
+        ObjectKind::Trigger(_) => (object.oid, PG_TRIGGER),
         ObjectKind::Sequence(_) | ObjectKind::View(_) => (object.oid, PG_CLASS),
     }));
     classes

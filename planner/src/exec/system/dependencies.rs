@@ -8,11 +8,14 @@ use datafusion::sql::sqlparser::ast::visit_relations;
 use meridian_proto::object::ObjectKind;
 
 use super::catalogs::{PG_CLASS, default_oid};
+use super::code::PG_PROC;
 use super::objects::StatementObjects;
 use super::relations::of_statement;
 use super::values::Named;
 use crate::catalog_types::CatalogType;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
+use crate::exec::code::lookup::definition_of;
+use crate::sql::code::calls::calls_in;
 use crate::sql::identifiers::Objects;
 use crate::sql::syntax::parse_query_text;
 
@@ -27,7 +30,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
         }
         "pg_depend" => {
             let objects = StatementObjects::new(catalog.clone());
-            [of_views(&objects), of_defaults(&objects)].concat()
+            [of_views(&objects), of_defaults(&objects), of_routines(&objects)].concat()
         }
         _ => Vec::new(),
     }
@@ -70,6 +73,27 @@ fn of_defaults(objects: &StatementObjects) -> Vec<Named> {
                 rows.push(dependency(PG_ATTRDEF, default_oid(&table, column), sequence, "n"));
             }
         }
+    }
+    rows
+}
+
+/// Routines that return the rows of a relation, and views that call routines.
+fn of_routines(objects: &StatementObjects) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for object in objects.catalog.objects() {
+        if let ObjectKind::View(view) = &object.kind {
+            for called in calls_in(&view.query).iter().flat_map(|(_, name)| objects.catalog.routines(name)) {
+                let mut row = dependency(PG_REWRITE, object.oid, called.oid, "n");
+                row.iter_mut().filter(|(name, _)| *name == "refclassid").for_each(|(_, class)| *class = PG_PROC.into());
+                rows.push(row);
+            }
+        }
+        let result = definition_of(&object).ok().and_then(|routine| routine.returns).filter(|name| name.contains('.'));
+        rows.extend(
+            result
+                .and_then(|name| relation_oid(objects, &name))
+                .map(|table| dependency(PG_PROC, object.oid, table, "n")),
+        );
     }
     rows
 }

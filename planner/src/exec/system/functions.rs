@@ -18,7 +18,7 @@ use super::relations::schemas as all_schemas;
 use super::types::{type_name, type_row};
 use super::values::Value;
 use super::views::view_query;
-use super::{comments, constraints, enums, roles, sequences, signals};
+use super::{code, comments, constraints, enums, roles, sequences, signals};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::actor::role_name;
@@ -106,12 +106,18 @@ static FUNCTIONS: &[Function] = &[
     }),
     absent("pg_get_statisticsobjdef", &[Number]),
     absent("pg_get_statisticsobjdef_columns", &[Number]),
-    absent("pg_get_triggerdef", &[Number, Flag]),
+    strict("pg_get_triggerdef", &[Number, Flag], 1, GivesText, |context, arguments| {
+        let is_pretty = arguments.flag(1) == Some(true);
+        Ok(arguments.oid(0).and_then(|oid| code::trigger_definition(&context.objects.catalog, oid, is_pretty)).into())
+    }),
+    strict("pg_trigger_depth", &[], 0, Integer, |context, _| Ok(context.objects.catalog.overlay.trigger_depth.into())),
     strict("pg_get_viewdef", &[Object, Flag], 1, GivesText, |context, arguments| {
         let view = object(context, arguments, 0, CatalogType::Regclass)?;
         Ok(view.and_then(|view| view_query(&context.objects.catalog, view)).into())
     }),
-    absent("pg_get_functiondef", &[Number]),
+    strict("pg_get_functiondef", &[Number], 1, GivesText, |context, arguments| {
+        Ok(code::routine(&context.objects.catalog, arguments.oid(0)).map(|routine| routine.definition()).into())
+    }),
     absent("pg_get_function_sqlbody", &[Number]),
     strict("col_description", &[Number, Number], 2, GivesText, |context, arguments| {
         let place = arguments.oid(0).zip(arguments.number(1));
@@ -123,9 +129,12 @@ static FUNCTIONS: &[Function] = &[
         let own = || comments::text(&context.objects.catalog, arguments.oid(0)?, 0);
         Ok(is_extension.then_some(EXTENSION_ABOUT).or_else(own).into())
     }),
-    strict("pg_get_function_arguments", &[Number], 1, GivesText, function_arguments),
-    strict("pg_get_function_identity_arguments", &[Number], 1, GivesText, function_arguments),
-    strict("pg_get_function_result", &[Number], 1, GivesText, |_, arguments| {
+    strict("pg_get_function_arguments", &[Number], 1, GivesText, function_arguments::<true>),
+    strict("pg_get_function_identity_arguments", &[Number], 1, GivesText, function_arguments::<false>),
+    strict("pg_get_function_result", &[Number], 1, GivesText, |context, arguments| {
+        if let Some(routine) = code::routine(&context.objects.catalog, arguments.oid(0)) {
+            return Ok(routine.result().into());
+        }
         let result = |function: &FunctionRow| {
             let name = type_name(function.result, None).unwrap_or_default();
             if function.returns_set { format!("SETOF {name}") } else { name }
@@ -140,8 +149,9 @@ static FUNCTIONS: &[Function] = &[
         let own = || enums::is_visible(&context.objects.catalog, arguments.oid(0)?);
         Ok(arguments.oid(0).and_then(type_row).map(|_| true).or_else(own).into())
     }),
-    visible("pg_function_is_visible", |_, arguments| {
-        Ok(arguments.oid(0).and_then(function_by_oid).map(|_| true).into())
+    visible("pg_function_is_visible", |context, arguments| {
+        let own = || code::is_visible(&context.objects.catalog, arguments.oid(0)?);
+        Ok(arguments.oid(0).and_then(function_by_oid).map(|_| true).or_else(own).into())
     }),
     // All objects of these kinds are PostgreSQL's own, and always visible.
     visible("pg_collation_is_visible", |_, _| Ok(true.into())),
@@ -281,7 +291,10 @@ fn format_type(context: &Context, arguments: &Arguments) -> Result<Value, SqlErr
     Ok(name.unwrap_or_else(|| "???".to_owned()).into())
 }
 
-fn function_arguments(_context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+fn function_arguments<const WITH_DEFAULTS: bool>(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    if let Some(routine) = code::routine(&context.objects.catalog, arguments.oid(0)) {
+        return Ok(routine.arguments(WITH_DEFAULTS).into());
+    }
     let list = |function: &FunctionRow| {
         let argument = |(place, oid): (usize, &u32)| {
             let type_name = type_name(*oid, None).unwrap_or_default();

@@ -5,10 +5,10 @@ use std::sync::OnceLock;
 use meridian_proto::RoleId;
 
 use super::definitions::PG_CATALOG;
-use super::enums;
 use super::fixed::{FunctionRow, functions};
 use super::relations::{RelationRow, SCHEMAS, built_in, of_statement, schemas};
 use super::types::{type_by_name, type_name};
+use super::{code, enums};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::actor::{role_id, role_name};
@@ -97,7 +97,12 @@ impl Objects for StatementObjects {
         match catalog_type {
             CatalogType::Regclass => self.relation_oid(name),
             CatalogType::Regtype => type_by_name(name).or_else(|error| enums::oid_of(&self.catalog, name).ok_or(error)),
-            CatalogType::Regproc | CatalogType::Regprocedure => function_oid(name),
+            CatalogType::Regproc | CatalogType::Regprocedure => {
+                function_oid(name).or_else(|error| match error.sqlstate.as_str() {
+                    "42725" => Err(error),
+                    _ => self.catalog.routine_of_text(name).map(|callee| callee.oid),
+                })
+            }
             CatalogType::Regnamespace => {
                 let missing = || SqlError::new("3F000", format!("schema \"{name}\" does not exist"));
                 let name = Name::parse(name)?.name;
@@ -113,7 +118,9 @@ impl Objects for StatementObjects {
         Ok(match catalog_type {
             CatalogType::Regclass => self.relation_name(oid),
             CatalogType::Regtype => type_name(oid, None).or_else(|| enums::name_of(&self.catalog, oid)),
-            CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid).map(shown_function),
+            CatalogType::Regproc | CatalogType::Regprocedure => function_by_oid(oid)
+                .map(shown_function)
+                .or_else(|| code::routine_name(&self.catalog, oid, catalog_type == CatalogType::Regprocedure)),
             CatalogType::Regnamespace => {
                 schemas(&self.catalog).into_iter().find(|(known, _)| *known == oid).map(|(_, name)| quoted(&name))
             }

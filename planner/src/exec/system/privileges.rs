@@ -33,7 +33,7 @@ pub(super) static PRIVILEGES: &[Function] = &[
     strict("has_column_privilege", OF_COLUMN, 3, Flag, on_column),
     privilege("has_schema_privilege", on_schema),
     privilege("has_database_privilege", on_database),
-    privilege("has_function_privilege", |_, arguments| always(arguments, &["EXECUTE"])),
+    privilege("has_function_privilege", on_function),
     privilege("has_language_privilege", |_, arguments| always(arguments, &["USAGE"])),
     privilege("has_tablespace_privilege", |_, arguments| always(arguments, &["CREATE"])),
     privilege("has_type_privilege", |context, arguments| {
@@ -88,6 +88,14 @@ fn holds(context: &Context, actor: &Actor, oid: u32, class: ObjectClass, asked: 
         let wanted = Privileges::named(name).unwrap_or_default();
         if *is_grant { grantable.has(wanted) } else { held.has(wanted) }
     })
+}
+
+fn on_function(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let (asked, actor) = (asked(arguments, &["EXECUTE"])?, actor(context, arguments, 3)?);
+    // Everybody may call the built-in functions.
+    let found = object(context, arguments, object_place(arguments), CatalogType::Regprocedure).ok().flatten();
+    let own = found.filter(|oid| context.objects.catalog.view.objects().any(|object| object.oid == *oid));
+    Ok(own.is_none_or(|oid| holds(context, &actor, oid, ObjectClass::Routine, &asked)).into())
 }
 
 fn on_relation(context: &Context, arguments: &Arguments, known: &[&str]) -> Result<Value, SqlError> {

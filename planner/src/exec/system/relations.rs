@@ -144,7 +144,8 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
             let defaults = row.columns.iter_mut().filter_map(|column| column.default.as_mut());
             defaults.for_each(|default| *default = default.replace("nextval('public.", "nextval('"));
         }
-        row.has_triggers = referenced.contains(&table.id) || references(&table).next().is_some();
+        row.has_triggers =
+            catalog.has_triggers(table.id) || referenced.contains(&table.id) || references(&table).next().is_some();
         let indexes = table.constraints.iter().filter(|constraint| is_index(constraint));
         for index in indexes {
             let index = RelationRow::of_index(&table, index, schema);
@@ -211,7 +212,7 @@ impl RelationRow {
         let (kind, columns) = match &object.kind {
             ObjectKind::View(view) => (RelationKind::View, numbered(ColumnRow::of_view(view))),
             ObjectKind::Sequence(_) => (RelationKind::Sequence, Vec::new()),
-            ObjectKind::Enum(_) | ObjectKind::Schema => return None,
+            _ => return None,
         };
         Some(Self::new(object.oid, schema, &object.name, kind, columns))
     }

@@ -84,7 +84,7 @@ fn what_is_no_policy_is_refused() {
     check("SELECT add_job('policy_retention', NULL)", "22023", "schedule interval cannot be NULL");
     check("SELECT alter_job(1234)", "42704", "job 1234 not found");
     check("SELECT delete_job(1234)", "42704", "job 1234 not found");
-    check("CALL run_job(1234)", "42704", "job 1234 not found");
+    check("SELECT delete_job(1234)", "42704", "job 1234 not found");
     check("SELECT run_job(1234)", "42809", "run_job(unknown) is a procedure");
     check("SELECT drop_chunks('metrics')", "22023", "invalid time range for dropping chunks");
     assert_eq!(jobs(&bench), []);

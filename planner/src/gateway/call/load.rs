@@ -89,9 +89,9 @@ impl Call {
     }
 }
 
-/// Whether an error is a data exception or a violated constraint.
+/// Whether an error is a data exception, a violated constraint, or raised by a trigger.
 fn is_about_row(error: &SqlError) -> bool {
-    error.sqlstate.starts_with("22") || error.sqlstate.starts_with("23")
+    error.sqlstate.starts_with("22") || error.sqlstate.starts_with("23") || error.sqlstate == "P0001"
 }
 
 /// The columns of a CREATE TABLE for such rows.

@@ -278,6 +278,7 @@ impl Keeper {
         is_all: bool,
     ) -> Result<(), SqlError> {
         self.lock_rows(table, gone, moment).await?;
+        self.code.note(table, gone, come)?;
         self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, gone, false))?;
         if let Some(watch) = self.watch(table)? {
             self.check_keys_of_change(&watch, table, gone, come).await?;
@@ -343,6 +344,8 @@ impl Keeper {
                 &self.environment.format,
             ));
         }
+        self.code.note_columns(other, &reference.positions);
+        let (_, pointing, changed) = self.fire_before(other, pointing, changed, &now.moment).await?;
         self.replace(other, &pointing, &changed, &now.moment, false).await?;
         self.replaced.iter_mut().try_for_each(|replaced| replaced.note(other, &pointing, changed.num_rows() > 0))?;
         self.command.0 += 1;

@@ -250,12 +250,17 @@ impl Keeper {
         let Some((chosen, gone, changed)) = updated else {
             return Ok(Some(Admitted { written: new.clone(), new, is_written: verdict.is_new }));
         };
+        let (passed, gone, changed) = self.fire_before(table, gone, changed, &now.moment).await?;
+        let chosen: Vec<usize> = chosen
+            .values()
+            .set_indices()
+            .zip(passed.values())
+            .filter_map(|(row, passes)| passes.then_some(row))
+            .collect();
         watch.remember(table, &changed, &format)?;
         Box::pin(self.apply(table, gone, changed.clone(), &now.moment)).await?;
         let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
-        order.extend(
-            chosen.values().set_indices().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))),
-        );
+        order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
         let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();
         let written = interleave_record_batch(&[rows, &changed], &order.into_values().collect::<Vec<_>>())?;
         Ok(Some(Admitted { new, written, is_written }))

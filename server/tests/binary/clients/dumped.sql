@@ -19,3 +19,10 @@ ALTER DEFAULT PRIVILEGES IN SCHEMA app GRANT SELECT ON TABLES TO reader;
 INSERT INTO app.sites (name, size, mood) VALUES ('roof', 1, 'high'), (E'tab\there', NULL, NULL);
 INSERT INTO app.parts (n) VALUES (4);
 INSERT INTO readings VALUES ('2024-01-01Z', 1, 2.5, '{a,"b c"}', '{"n": 1}', '\x00ff'), ('2024-03-01Z', 2, NULL, NULL, NULL, NULL);
+CREATE FUNCTION app.above(low numeric DEFAULT 0) RETURNS SETOF readings LANGUAGE sql STABLE SET search_path = public, app
+    AS 'SELECT * FROM readings WHERE value > low';
+CREATE VIEW above AS SELECT * FROM app.above(1);
+CREATE PROCEDURE app.count_up(INOUT n int) LANGUAGE plpgsql SECURITY DEFINER AS $$ BEGIN n := n + 1; END $$;
+CREATE FUNCTION doubled() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.value := 2 * NEW.value; RETURN NEW; END $$;
+CREATE TRIGGER doubling BEFORE INSERT OR UPDATE OF value ON readings FOR EACH ROW WHEN (NEW.site = 1) EXECUTE FUNCTION doubled();
+GRANT EXECUTE ON PROCEDURE app.count_up TO reader;

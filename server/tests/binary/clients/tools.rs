@@ -59,7 +59,15 @@ async fn a_dump_is_read_back() {
     let restored = schema(&target);
     assert_eq!(schema(&source), restored);
     assert!(!restored.contains("REVOKE"), "{restored}");
-    for part in ["one a minute", "ON DELETE CASCADE", "OWNER TO reader", "DEFAULT PRIVILEGES", "big TO reader"] {
+    for part in [
+        "FUNCTION public.doubled();",
+        "PROCEDURE app.count_up",
+        "one a minute",
+        "ON DELETE CASCADE",
+        "OWNER TO reader",
+        "DEFAULT PRIVILEGES",
+        "big TO reader",
+    ] {
         assert!(restored.contains(part), "{part}: {restored}");
     }
 }

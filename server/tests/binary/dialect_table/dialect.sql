@@ -92,6 +92,6 @@ ROLLBACK TO s
 LOCK TABLE k -- refused
 ROLLBACK
 DISCARD ALL
-DO $$ BEGIN END $$ -- refused
+DO $$ BEGIN END $$
 LISTEN news -- refused
 NOTIFY news -- refused

@@ -1,4 +1,6 @@
 -- INSERT, UPDATE and DELETE in their forms, on a table without a key.
+-- covers statement: UPDATE, DELETE
+-- covers function: create_hypertable
 CREATE TABLE m (time int NOT NULL, device text, v int, note text DEFAULT 'none');
 --! SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 10);
 --! ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');

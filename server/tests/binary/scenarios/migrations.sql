@@ -1,4 +1,5 @@
 -- Schema changes with rows, alone and within transactions.
+-- covers statement: CREATE TABLE, ALTER TABLE, CREATE INDEX, CREATE VIEW
 BEGIN;
 CREATE TABLE d (id serial PRIMARY KEY, "order" text);
 CREATE TABLE m (id int PRIMARY KEY, time int NOT NULL, device int REFERENCES d, v int);

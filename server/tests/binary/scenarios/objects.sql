@@ -1,4 +1,5 @@
 -- Temporary tables, enum types, sequences and comments.
+-- covers statement: CREATE TYPE, CREATE SEQUENCE, COMMENT
 CREATE TABLE t (id int NOT NULL, v text);
 INSERT INTO t VALUES (1, 'permanent');
 CREATE TEMP TABLE t AS SELECT * FROM t;

@@ -1,4 +1,5 @@
 -- ON CONFLICT and MERGE.
+-- covers statement: INSERT, MERGE
 CREATE TABLE m (time int, device int, v int DEFAULT 7, CONSTRAINT point PRIMARY KEY (time, device));
 --! SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 10);
 --! ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device');

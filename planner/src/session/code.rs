@@ -1,0 +1,20 @@
+//! Runs code in the database: functions, procedures, DO blocks and triggers. All of it runs at the gateway, as further
+//! statements of the transaction that caused it.
+//!
+//! Modules in order; each uses only those above it.
+
+mod frame;
+mod state;
+mod host;
+mod evaluate;
+mod raise;
+mod interpret;
+mod distributed;
+mod invoke;
+mod triggers;
+mod dependents;
+mod define;
+mod define_trigger;
+
+pub(super) use self::state::Code;
+pub(super) use self::triggers::{KeeperCode, Write};

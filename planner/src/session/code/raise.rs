@@ -1,0 +1,91 @@
+//! RAISE and GET DIAGNOSTICS.
+
+use std::sync::PoisonError;
+
+use super::frame::Frame;
+use crate::error::SqlError;
+use crate::outcome::Notice;
+use crate::session::Session;
+use crate::sql::code::program::Raise;
+use crate::sql::code::sqlstate_of;
+
+/// Most notices of one statement. They are held until its end, and a loop could fill the memory.
+const NOTICES_MAX: usize = 100_000;
+
+impl Session {
+    pub(super) async fn raise(&mut self, frame: &Frame, raise: &Raise) -> Result<(), SqlError> {
+        let (mut condition, mut message) = (raise.condition.clone(), raise.pieces.first().cloned());
+        for (argument, piece) in raise.arguments.iter().zip(raise.pieces.iter().skip(1)) {
+            let value = self.evaluate_text(frame, argument).await?;
+            message.get_or_insert_default().extend([value.as_deref().unwrap_or("<NULL>"), piece]);
+        }
+        let mut error = SqlError::new(default_sqlstate(raise.severity), "");
+        for (option, sql) in &raise.options {
+            let value = self.evaluate_text(frame, sql).await?;
+            let value = value.ok_or_else(|| SqlError::new("22004", "RAISE statement option cannot be null"))?;
+            match option.as_str() {
+                "errcode" => condition = Some(value),
+                "message" => message = Some(value),
+                "detail" => error.detail = Some(value),
+                "hint" => error.hint = Some(value),
+                "column" => error.about.get_or_insert_default().column = Some(value),
+                "constraint" => error.about.get_or_insert_default().constraint = Some(value),
+                "table" => error.about.get_or_insert_default().table = value,
+                _ => error.about.get_or_insert_default().schema = value,
+            }
+        }
+        if let Some(condition) = &condition {
+            error.sqlstate = sqlstate_of(condition)?;
+        }
+        error.message = message.or(condition).unwrap_or_else(|| error.sqlstate.clone());
+        if raise.severity == "EXCEPTION" {
+            return Err(error);
+        }
+        self.tell_raised(raise.severity, error);
+        Ok(())
+    }
+
+    fn tell_raised(&self, severity: &'static str, SqlError { sqlstate, mut message, detail, hint, .. }: SqlError) {
+        if severity == "LOG" {
+            tracing::info!(user = self.user, text = message, "RAISE LOG");
+        }
+        message.extend(detail.map(|detail| format!("\nDETAIL:  {detail}")));
+        let is_wanted = self.settings().tells(severity);
+        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        if is_wanted && notices.len() < NOTICES_MAX {
+            notices.push(Notice { severity, sqlstate, message, hint });
+        }
+    }
+}
+
+fn default_sqlstate(severity: &str) -> &'static str {
+    match severity {
+        "EXCEPTION" => "P0001",
+        "WARNING" => "01000",
+        _ => "00000",
+    }
+}
+
+pub(super) fn caught<'a>(frame: &'a Frame, statement: &str) -> Result<&'a SqlError, SqlError> {
+    let outside = || SqlError::new("0Z002", format!("{statement} cannot be used outside an exception handler"));
+    frame.caught.as_ref().ok_or_else(outside)
+}
+
+/// The value of an item of GET DIAGNOSTICS.
+pub(super) fn diagnostic(frame: &Frame, item: &str) -> Result<String, SqlError> {
+    let error = || caught(frame, "GET STACKED DIAGNOSTICS").cloned();
+    let about = || error().map(|error| error.about.unwrap_or_default());
+    Ok(match item {
+        "row_count" => frame.row_count.to_string(),
+        "returned_sqlstate" => error()?.sqlstate,
+        "message_text" => error()?.message,
+        "pg_exception_detail" => error()?.detail.unwrap_or_default(),
+        "pg_exception_hint" => error()?.hint.unwrap_or_default(),
+        "pg_exception_context" => frame.located(error()?).context.unwrap_or_default(),
+        "column_name" => about()?.column.unwrap_or_default(),
+        "constraint_name" => about()?.constraint.unwrap_or_default(),
+        "table_name" => about()?.table,
+        "schema_name" => about()?.schema,
+        _ => return Err(SqlError::unsupported(format!("diagnostics item {} is not supported", item.to_uppercase()))),
+    })
+}

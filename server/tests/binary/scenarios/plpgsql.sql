@@ -1,0 +1,51 @@
+-- PL/pgSQL. A block checks its own values with ASSERT.
+-- covers statement: DO
+CREATE TABLE t (id int PRIMARY KEY, name text);
+DO $$ BEGIN FOR i IN 1..3 LOOP INSERT INTO t VALUES (i, 'n''' || i); END LOOP; END $$;
+DO $$ BEGIN ASSERT 1 = 2, 'no'; END $$; -- fails
+
+-- Variables and control
+DO $$ <<outside>> DECLARE a int := 1.5; b numeric(4, 1) = '2.25'; c t.name%TYPE; BEGIN DECLARE a text := a || 'x'; BEGIN c := a || outside.a; END; ASSERT c = '2x2' AND b = 2.3, c; END $$;
+DO $$ DECLARE a CONSTANT int := 1; BEGIN a := 2; END $$; -- fails
+DO $$ DECLARE a int NOT NULL := 1; BEGIN a := NULL; END $$; -- fails
+DO $$ DECLARE a smallint := 32767; BEGIN a := a + 1; END $$; -- fails
+DO $$ BEGIN IF true THEN END $$; -- fails
+DO $$ BEGIN CASE 3 WHEN 1, 2 THEN NULL; END CASE; END $$; -- fails
+CREATE FUNCTION walk(_n int) RETURNS int[] LANGUAGE plpgsql AS $$ DECLARE a int[] := '{}'; e int; BEGIN <<l>> FOR i IN 1.._n LOOP FOR j IN REVERSE 9..1 BY 4 LOOP CONTINUE l WHEN j < i; EXIT l WHEN i = 3; a := a || j; END LOOP; END LOOP; FOREACH e IN ARRAY a LOOP a[7] := coalesce(a[7], 0) + e; END LOOP; WHILE a[1] > 0 LOOP a[1] := a[1] - 5; END LOOP; RETURN a; END $$;
+SELECT walk(5), walk(0);
+CREATE FUNCTION fib(n int) RETURNS bigint LANGUAGE plpgsql AS $$ BEGIN IF n = 0 THEN RETURN 0; ELSIF n = 1 THEN RETURN 1; ELSIF n > 0 THEN RETURN fib(n - 1) + fib(n - 2); END IF; END $$;
+SELECT fib(id + 1) FROM t;
+SELECT fib(-1); -- fails
+CREATE FUNCTION endless() RETURNS int LANGUAGE plpgsql STABLE AS $$ BEGIN RETURN endless(); END $$;
+SELECT endless(); -- fails
+SET LOCAL statement_timeout = 50; DO $$ BEGIN LOOP BEGIN NULL; EXCEPTION WHEN OTHERS THEN NULL; END; END LOOP; END $$; -- fails
+
+-- Queries
+DO $$ DECLARE r record; w t%ROWTYPE; n int; BEGIN SELECT * INTO STRICT w FROM t WHERE id = 2; ASSERT FOUND AND w.name = 'n''2'; SELECT id FROM t WHERE id > 5 INTO r; ASSERT NOT FOUND AND r IS NULL; UPDATE t SET name = w.name WHERE id >= w.id; GET DIAGNOSTICS n = ROW_COUNT; w.id := n + 2; INSERT INTO t VALUES (w.*) RETURNING id INTO n; ASSERT n = 4 AND EXISTS (SELECT FROM t WHERE id = n); END $$;
+DO $$ DECLARE n int; BEGIN SELECT id INTO STRICT n FROM t; END $$; -- fails
+DO $$ DECLARE id int; BEGIN PERFORM 1 FROM t WHERE id = 1; END $$; -- fails
+DO $$ BEGIN SELECT 1; END $$; -- fails
+CREATE FUNCTION counted(relation regclass, above int) RETURNS TABLE(label text, n bigint) LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN EXECUTE format('SELECT count(*) FROM %s WHERE id > $1', relation) INTO n USING above; label := relation; RETURN NEXT; FOR r IN SELECT * FROM t WHERE id <= above LOOP label := to_jsonb(r) ->> 'name' || r::text; RETURN NEXT; END LOOP; RETURN QUERY SELECT name AS label, count(*) AS n FROM t GROUP BY label ORDER BY n; END $$;
+SELECT * FROM counted('t', 1);
+SELECT * FROM counted('nothing', 1); -- fails
+CREATE TYPE level AS ENUM ('low', 'high');
+DO $$ DECLARE l level := 'high'; j jsonb := '{"age": "2 days"}'; at timestamptz := '2024-01-03Z'; BEGIN ASSERT l > 'low' AND at - (j ->> 'age')::interval = '2024-01-01Z'; END $$;
+
+-- Exceptions undo the rows and the DDL of their block.
+CREATE FUNCTION try(statement text) RETURNS text LANGUAGE plpgsql AS $$ DECLARE hint text; BEGIN INSERT INTO t VALUES (9); EXECUTE statement; RAISE 'done %%: %, %', 1, NULL USING HINT = 'h', ERRCODE = 'AB123'; EXCEPTION WHEN division_by_zero THEN RAISE; WHEN integrity_constraint_violation OR SQLSTATE '42P01' THEN RETURN SQLSTATE; WHEN OTHERS THEN GET STACKED DIAGNOSTICS hint = PG_EXCEPTION_HINT; RETURN SQLSTATE || SQLERRM || hint; END $$;
+SELECT try('INSERT INTO t VALUES (1)'), try('CREATE TABLE u (a int)'), try('TABLE u');
+SELECT try('SELECT 1 / 0'); -- fails
+SELECT * FROM t;
+
+-- Procedures may end transactions.
+CREATE PROCEDURE fill(INOUT n int) LANGUAGE plpgsql AS $$ BEGIN FOR i IN 1..2 LOOP n := n + 1; INSERT INTO t VALUES (n); IF i = 1 THEN COMMIT; ELSE ROLLBACK; END IF; END LOOP; END $$;
+CALL fill(10);
+DO $$ DECLARE n int := 20; BEGIN CALL fill(n); CALL fill(n); INSERT INTO t VALUES (30); RAISE unique_violation; END $$; -- fails
+BEGIN;
+CALL fill(40); -- fails
+ROLLBACK;
+SELECT id FROM t;
+DO $$ BEGIN IF NOT EXISTS (SELECT 1 FROM pg_tables WHERE tablename = 'm') THEN CREATE TABLE m (time timestamptz NOT NULL); END IF; END $$;
+--! DO $$ DECLARE name text := 'm'; width interval := '1 day'; BEGIN PERFORM create_hypertable(name, 'time', chunk_time_interval => width); END $$
+--! SELECT time_interval FROM timescaledb_information.dimensions --> 1 day
+--! DO $$ DECLARE c CURSOR FOR SELECT 1; BEGIN END $$ --> error 0A000
