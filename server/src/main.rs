@@ -1,5 +1,6 @@
 //! The binary `meridian`. `cli` reads the command line and `config` the configuration. `node` runs a node, with `admin`
 //! for its health and metrics. `demo` starts a whole cluster of such processes. `authority` issues certificates.
+//! `import` copies a PostgreSQL database into a cluster.
 
 mod admin;
 mod authority;
@@ -7,6 +8,7 @@ mod cli;
 mod config;
 mod demo;
 mod failure;
+mod import;
 mod node;
 mod signals;
 mod telemetry;

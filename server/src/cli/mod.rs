@@ -60,6 +60,9 @@ Examples:
     /// Run a cluster of six processes with real data, in a temporary folder
     #[command(after_help = "Example: meridian demo --exit")]
     Demo(crate::demo::DemoArgs),
+    /// Copy schema and rows from PostgreSQL or TimescaleDB
+    #[command(after_help = crate::import::EXAMPLES)]
+    Import(crate::import::ImportArgs),
     /// Show and check the configuration
     #[command(after_help = "\
 Examples:
@@ -100,6 +103,7 @@ impl Cli {
             Command::Node { verb } => cluster::run_node(verb),
             Command::Cert(args) => cert::run(args),
             Command::Demo(args) => crate::demo::run(args),
+            Command::Import(args) => crate::import::run(args),
             Command::Config { verb } => config::run(verb),
             Command::Version(output) => version(output),
         }

@@ -12,7 +12,8 @@ use super::keys::{self, Form, KEYS, Key};
 use crate::failure::Failure;
 
 /// Variables of Meridian that are not configuration keys.
-const OTHER_VARIABLES: &[&str] = &["MERIDIAN_CONFIG", "MERIDIAN_BIN", "MERIDIAN_CLUSTER", "MERIDIAN_CERTS"];
+const OTHER_VARIABLES: &[&str] =
+    &["MERIDIAN_CONFIG", "MERIDIAN_BIN", "MERIDIAN_CLUSTER", "MERIDIAN_CERTS", "MERIDIAN_FROM", "MERIDIAN_TO"];
 
 /// All keys with their values.
 #[derive(Clone, Debug)]

@@ -27,6 +27,7 @@ mod drops;
 mod formats;
 mod function_errors;
 mod gapfill;
+mod import;
 mod jobs;
 mod keys;
 mod leaves;

@@ -1,0 +1,115 @@
+//! The progress of an import: a table in the target, written in the same transactions as the work that it records.
+//! The table is dropped when the import is finished.
+
+use std::collections::BTreeMap;
+
+use tokio_postgres::Client;
+
+use super::connection::{Tried, first_row, literal};
+use super::plan::Table;
+use crate::failure::Failure;
+
+const TABLE: &str = "_meridian_import";
+/// The advisory lock of a running import: "import" in ASCII. The lock of a killed import is free after a moment.
+const LOCK: &str = "SET lock_timeout = '3s'; SELECT pg_advisory_lock(115922936033908); SET lock_timeout = 0";
+
+/// The key of a row in the ledger.
+pub enum Entry {
+    /// The value names the source database.
+    Source,
+    /// The table of this name was absent when the import first met it, so the import may replace its rows.
+    Table(String),
+    Statement(String),
+    /// Copied rows, as `table WHERE condition`. The value is their fingerprint in the source.
+    Piece(String),
+    /// All rows are copied and checked. They are never replaced afterwards, since triggers and cascades would act.
+    Rows,
+    /// The continuous aggregate of this name is filled.
+    Aggregate(String),
+}
+
+/// The entries of earlier runs.
+pub struct Ledger(BTreeMap<String, String>);
+
+impl Ledger {
+    /// Begins or resumes an import. Changes nothing if the target has one of the tables from elsewhere.
+    pub async fn open(target: &Client, source: &str, tables: &[Table]) -> Result<Self, Failure> {
+        target.batch_execute(LOCK).await.tried("lock the target against another running import")?;
+        let ledger = Self::read(target).await?;
+        let mut claims = vec![format!("CREATE TABLE IF NOT EXISTS {TABLE} (entry text PRIMARY KEY, value text)")];
+        match ledger.value(&Entry::Source) {
+            None => claims.push(Entry::Source.insert(source)),
+            Some(other) if other != source => {
+                return Err(Failure::failed(format!(
+                    "the target has an unfinished import of {other}; finish it, or drop its tables and {TABLE}"
+                )));
+            }
+            Some(_) => {}
+        }
+        for Table { name, .. } in tables.iter().filter(|table| !ledger.has(&Entry::Table(table.name.clone()))) {
+            if exists(target, name).await? {
+                return Err(Failure::failed(format!("the target already has a table {name}; drop it or --exclude it")));
+            }
+            if ledger.has(&Entry::Rows) {
+                return Err(Failure::failed(format!("table {name} is new since the rows were copied; --exclude it")));
+            }
+            claims.push(Entry::Table(name.clone()).insert(""));
+        }
+        target.batch_execute(&claims.join(";")).await.tried("begin the import")?;
+        Ok(ledger)
+    }
+
+    async fn read(target: &Client) -> Result<Self, Failure> {
+        if !exists(target, TABLE).await? {
+            return Ok(Self(BTreeMap::new()));
+        }
+        let rows = target.query(&format!("SELECT entry, value FROM {TABLE}"), &[]).await.tried("read the progress")?;
+        Ok(Self(rows.iter().map(|row| (row.get(0), row.get(1))).collect()))
+    }
+
+    pub fn has(&self, entry: &Entry) -> bool {
+        self.value(entry).is_some()
+    }
+
+    pub fn value(&self, entry: &Entry) -> Option<&str> {
+        self.0.get(&entry.key()).map(String::as_str)
+    }
+
+    /// The pieces of a table, with their fingerprints.
+    pub fn pieces(&self, table: &Table) -> impl Iterator<Item = (&str, &str)> {
+        let start = format!("{} WHERE ", table.name);
+        let pieces = self.0.iter().filter_map(|(key, value)| Some((key.strip_prefix("piece ")?, value.as_str())));
+        pieces.filter(move |(rows, _)| rows.starts_with(&start))
+    }
+
+    pub async fn close(&self, target: &Client) -> Result<(), Failure> {
+        target.batch_execute(&format!("DROP TABLE {TABLE}")).await.tried("finish the import")
+    }
+}
+
+impl Entry {
+    /// The statement that records this entry.
+    pub fn insert(&self, value: &str) -> String {
+        format!("INSERT INTO {TABLE} VALUES ({}, {})", literal(&self.key()), literal(value))
+    }
+
+    pub fn delete(&self) -> String {
+        format!("DELETE FROM {TABLE} WHERE entry = {}", literal(&self.key()))
+    }
+
+    fn key(&self) -> String {
+        match self {
+            Self::Source => "source".to_owned(),
+            Self::Table(name) => format!("table {name}"),
+            Self::Statement(statement) => format!("statement {statement}"),
+            Self::Piece(rows) => format!("piece {rows}"),
+            Self::Rows => "rows".to_owned(),
+            Self::Aggregate(name) => format!("aggregate {name}"),
+        }
+    }
+}
+
+async fn exists(target: &Client, table: &str) -> Result<bool, Failure> {
+    let query = format!("SELECT to_regclass({}) IS NOT NULL", literal(table));
+    Ok(first_row(target, &query).await.tried("read the target's schema")? == ["t"])
+}

@@ -1,0 +1,60 @@
+-- The statements that come after the rows. Earlier, constraints would slow the copy, and triggers would fire.
+SELECT statement, false FROM (
+    SELECT 1, rel::oid,
+           CASE WHEN is_identity
+           THEN format('ALTER TABLE %s ALTER COLUMN %I ADD GENERATED %s AS IDENTITY (SEQUENCE NAME %s %s)', owner, attname,
+                       CASE attidentity WHEN 'a' THEN 'ALWAYS' ELSE 'BY DEFAULT' END, rel, options)
+           ELSE format('CREATE SEQUENCE %s AS %s %s', rel, seqtypid::regtype, options) END
+    FROM sequences
+    UNION ALL
+    SELECT 2, rel, format('ALTER SEQUENCE %s OWNED BY %s.%I', rel, owner, attname)
+    FROM sequences WHERE owner IS NOT NULL AND NOT is_identity
+    UNION ALL
+    SELECT 3, rel, format('ALTER TABLE %s ALTER COLUMN %I SET DEFAULT %s', rel, attname,
+                          regexp_replace(expression, '::json$', '::jsonb'))
+    FROM columns WHERE expression IS NOT NULL AND attgenerated = ''
+    UNION ALL
+    SELECT CASE contype WHEN 'f' THEN 6 ELSE 4 END, oid,
+           format('ALTER TABLE %s ADD CONSTRAINT %I %s', rel, conname, pg_get_constraintdef(oid))
+    FROM tables JOIN pg_constraint ON conrelid = rel WHERE contype IN ('p', 'u', 'c', 'f', 'x') AND conparentid = 0
+    UNION ALL
+    -- A new hypertable's default index may have the name already.
+    SELECT 5, indexrelid, regexp_replace(regexp_replace(pg_get_indexdef(indexrelid), ' ON ONLY ', ' ON '),
+                                         '^CREATE INDEX', 'CREATE INDEX IF NOT EXISTS')
+    FROM tables JOIN pg_index ON indrelid = rel
+    WHERE indisvalid AND indexrelid NOT IN (SELECT conindid FROM pg_constraint WHERE contype IN ('p', 'u', 'x'))
+    UNION ALL
+    -- The information view names the function without its schema.
+    SELECT 7, rel, format('SELECT set_integer_now_func(%L, %L, replace_if_exists => true)', rel,
+                          (SELECT oid::regproc FROM pg_proc WHERE proname = integer_now_func AND pronargs = 0
+                           ORDER BY pronamespace = quote_ident(d.hypertable_schema)::regnamespace DESC LIMIT 1))
+    FROM dimensions d JOIN hypertables USING (rel) WHERE integer_now_func IS NOT NULL
+    UNION ALL
+    SELECT 8, rel,
+           format('CREATE MATERIALIZED VIEW IF NOT EXISTS %s WITH (timescaledb.continuous, '
+                  'timescaledb.materialized_only = %s) AS%s WITH NO DATA',
+                  rel, materialized_only::text, rtrim(view_definition, ';'))
+    FROM aggregates
+    UNION ALL
+    SELECT 9, rel, format('CREATE %s %s%s AS%s', CASE r.relkind WHEN 'v' THEN 'VIEW' ELSE 'MATERIALIZED VIEW' END, rel,
+                          ' WITH (' || array_to_string(reloptions, ', ') || ')', rtrim(pg_get_viewdef(rel), ';'))
+    FROM relations r JOIN pg_class ON oid = rel WHERE r.relkind IN ('v', 'm') AND rel NOT IN (SELECT rel FROM aggregates)
+    UNION ALL
+    SELECT 10, t.oid, pg_get_triggerdef(t.oid)
+    FROM relations JOIN pg_trigger t ON tgrelid = rel JOIN pg_proc p ON p.oid = tgfoid
+    WHERE NOT tgisinternal AND tgenabled IN ('O', 'A') AND pronamespace::regnamespace::text !~ '^_timescaledb'
+    UNION ALL
+    SELECT 11, rel, format('COMMENT ON %s IS %L',
+                           CASE WHEN objsubid > 0 THEN format('COLUMN %s.%I', rel, attname)
+                                WHEN relkind = 'v' THEN 'VIEW ' || rel ELSE 'TABLE ' || rel END, description)
+    FROM relations JOIN pg_description ON classoid = 'pg_class'::regclass AND objoid = rel
+    LEFT JOIN pg_attribute ON attrelid = rel AND attnum = objsubid
+    WHERE relkind IN ('r', 'p', 'v')
+    UNION ALL
+    SELECT 12, rel,
+           format('SELECT compress_chunk(chunk, if_not_compressed => true) FROM show_chunks(%L, older_than => %s) chunk',
+                  rel, coalesce(max(range_end_integer)::text, format('%L::%s', max(range_end), column_type)))
+    FROM chunks JOIN hypertables USING (rel) JOIN dimensions USING (rel)
+    WHERE is_compressed AND dimension_number = 1 GROUP BY rel, column_type
+) steps (stage, place, statement)
+ORDER BY stage, place, statement

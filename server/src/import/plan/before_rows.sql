@@ -1,0 +1,52 @@
+-- The statements that come before the rows, and whether the rows need them.
+SELECT statement, is_required FROM (
+    SELECT 1, oid::bigint, format('CREATE SCHEMA IF NOT EXISTS %I', nspname), true FROM schemas WHERE nspname <> 'public'
+    UNION ALL
+    SELECT 2, t.oid::bigint,
+           format('CREATE TYPE %s AS ENUM (%s)', t.oid::regtype,
+                  string_agg(quote_literal(enumlabel), ', ' ORDER BY enumsortorder)), true
+    FROM pg_type t JOIN pg_enum ON enumtypid = t.oid
+    WHERE typnamespace IN (SELECT oid FROM schemas) OR t.oid IN (SELECT type_id FROM columns) GROUP BY t.oid
+    UNION ALL
+    -- A generated column may call a function.
+    SELECT 3, oid::bigint, rtrim(overlay(pg_get_functiondef(oid) PLACING 'CREATE' FROM 1 FOR 17), E'\n'), false
+    FROM routines WHERE prokind IN ('f', 'p')
+    UNION ALL
+    SELECT 4, rel::oid::bigint,
+           format('CREATE TABLE %s (%s)', rel, string_agg(concat_ws(' ', quote_ident(attname), target_type,
+               CASE WHEN attgenerated <> '' THEN format('GENERATED ALWAYS AS (%s) STORED', expression) END,
+               CASE WHEN attnotnull THEN 'NOT NULL' END), ', ' ORDER BY attnum)), true
+    FROM columns GROUP BY rel
+    UNION ALL
+    SELECT 5, rel::oid::bigint, format('SELECT create_hypertable(%L, %L, if_not_exists => true)', rel, column_name), true
+    FROM new_hypertables
+    UNION ALL
+    SELECT 5, dimension_number,
+           format(CASE dimension_number
+                  WHEN 1 THEN 'SELECT create_hypertable(%L, %L, %s, create_default_indexes => false, if_not_exists => true)'
+                  ELSE 'SELECT add_dimension(%L, %L, %s, if_not_exists => true)' END,
+                  rel, column_name,
+                  coalesce('number_partitions => ' || num_partitions, 'chunk_time_interval => ' || integer_interval,
+                           format('chunk_time_interval => INTERVAL %L', time_interval))),
+           dimension_number = 1
+    FROM dimensions JOIN hypertables USING (rel)
+    UNION ALL
+    SELECT 6, 0, format('SELECT set_replication_factor(%L, %s)', rel, replication_factor), false
+    FROM hypertables WHERE replication_factor > 1
+    UNION ALL
+    SELECT 7, 0, format('ALTER TABLE %s SET (%s)', rel, concat_ws(', ', 'timescaledb.compress',
+                        'timescaledb.compress_segmentby = ' || quote_literal(segment_by),
+                        'timescaledb.compress_orderby = ' || quote_literal(order_by))), false
+    FROM hypertables h, LATERAL (
+        SELECT string_agg(quote_ident(attname), ', ' ORDER BY segmentby_column_index)
+                   FILTER (WHERE segmentby_column_index IS NOT NULL) AS segment_by,
+               string_agg(format('%I %s NULLS %s', attname, CASE WHEN orderby_asc THEN 'ASC' ELSE 'DESC' END,
+                                 CASE WHEN orderby_nullsfirst THEN 'FIRST' ELSE 'LAST' END),
+                          ', ' ORDER BY orderby_column_index) FILTER (WHERE orderby_column_index IS NOT NULL) AS order_by
+        FROM given, jsonb_to_recordset(input->'compression_settings') s (
+            hypertable_schema text, hypertable_name text, attname text, segmentby_column_index integer,
+            orderby_column_index integer, orderby_asc boolean, orderby_nullsfirst boolean)
+        WHERE (s.hypertable_schema, s.hypertable_name) = (h.hypertable_schema, h.hypertable_name)) settings
+    WHERE compression_enabled
+) steps (stage, place, statement, is_required)
+ORDER BY stage, place, statement

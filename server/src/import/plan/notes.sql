@@ -1,0 +1,22 @@
+-- Differences between source and target that no statement shows.
+SELECT format('column %s.%I of type %s becomes %s', rel, attname, source_type, target_type)
+FROM columns WHERE source_type <> target_type
+UNION ALL
+SELECT format('the partitions of %s become one table', rel) FROM tables WHERE relkind = 'p'
+UNION ALL
+SELECT format('%s no longer inherits from %s', rel, inhparent::regclass) FROM tables JOIN pg_inherits ON inhrelid = rel
+UNION ALL
+SELECT format('row security of %s is not copied', rel) FROM tables WHERE relrowsecurity
+UNION ALL
+SELECT format('foreign table %s is not copied', rel) FROM relations WHERE relkind = 'f'
+UNION ALL
+SELECT format('rule %I of %s is not copied', rulename, rel)
+FROM relations JOIN pg_rewrite ON ev_class = rel WHERE rulename <> '_RETURN'
+UNION ALL
+SELECT format('disabled trigger %I of %s is not copied', tgname, rel)
+FROM relations JOIN pg_trigger ON tgrelid = rel WHERE NOT tgisinternal AND tgenabled NOT IN ('O', 'A')
+UNION ALL
+SELECT format('aggregate or window function %s is not copied', oid::regprocedure) FROM routines WHERE prokind IN ('a', 'w')
+UNION ALL
+SELECT format('extension %I is not copied', extname) FROM pg_extension WHERE extname !~ '^(plpgsql$|timescaledb)'
+ORDER BY 1

@@ -1,0 +1,17 @@
+-- The tables whose rows are copied, with the borders of their chunks.
+SELECT rel::text AS name,
+       relkind = 'p' OR d.column_name IS NOT NULL AS has_parts,
+       quote_ident(coalesce(d.column_name, n.column_name)) AS time_column,
+       ARRAY(SELECT coalesce(range_start_integer::text, format('%L::%s', range_start, column_type))
+             FROM chunks c WHERE c.rel = t.rel
+             GROUP BY range_start, range_start_integer ORDER BY range_start, range_start_integer OFFSET 1) AS borders,
+       n.column_name IS NOT NULL AS becomes_hypertable,
+       names, types
+FROM tables t
+JOIN (SELECT rel, array_agg(quote_ident(attname) ORDER BY attnum) AS names,
+             array_agg(CASE WHEN target_type = 'text' AND type_id <> 'text'::regtype THEN 'other'
+                       ELSE type_id::regtype::text END ORDER BY attnum) AS types
+      FROM columns WHERE attgenerated = '' GROUP BY rel) copied USING (rel)
+LEFT JOIN (SELECT * FROM dimensions WHERE dimension_number = 1) d USING (rel)
+LEFT JOIN new_hypertables n USING (rel)
+ORDER BY name

@@ -1,0 +1,58 @@
+//! Runs the statements of a plan on the target, each once over all runs of an import.
+
+use tokio_postgres::{Client, Error};
+
+use super::connection::{Tried, reason};
+use super::ledger::{Entry, Ledger};
+use super::plan::Step;
+use crate::failure::Failure;
+
+/// Classes of SQLSTATEs that depend on the moment, not on the statement. They end the run, which can be resumed.
+const PASSING: [&str; 6] = ["08", "40", "53", "55P03", "57", "58"];
+
+/// A statement that the target does not take.
+pub struct Refused<'a> {
+    pub step: &'a Step,
+    pub reason: String,
+}
+
+/// Refused steps are repeated as long as others succeed, since an object may need a later one.
+pub async fn apply<'a>(
+    target: &Client,
+    ledger: &Ledger,
+    steps: impl IntoIterator<Item = &'a Step>,
+) -> Result<Vec<Refused<'a>>, Failure> {
+    let is_open = |step: &&Step| !ledger.has(&Entry::Statement(step.statement.clone()));
+    let mut open: Vec<&Step> = steps.into_iter().filter(is_open).collect();
+    loop {
+        let mut refused = Vec::new();
+        for &step in &open {
+            match run(target, &step.statement).await {
+                Err(error) if !step.is_required && is_final(&error) => {
+                    refused.push(Refused { step, reason: reason(&error) });
+                }
+                result => result.tried(&format!("run `{}`", step.statement))?,
+            }
+        }
+        if refused.len() == open.len() {
+            return Ok(refused);
+        }
+        open = refused.iter().map(|refused| refused.step).collect();
+    }
+}
+
+/// Whether a repeated statement would fail in the same way.
+fn is_final(error: &Error) -> bool {
+    error.code().is_some_and(|code| !PASSING.iter().any(|class| code.code().starts_with(class)))
+}
+
+async fn run(target: &Client, statement: &str) -> Result<(), Error> {
+    let record = Entry::Statement(statement.to_owned()).insert("");
+    // Function calls and continuous aggregates take effect outside of transactions. The plan makes them repeatable.
+    if ["SELECT", "CREATE MATERIALIZED", "ALTER MATERIALIZED"].iter().any(|start| statement.starts_with(start)) {
+        target.batch_execute(statement).await?;
+        return target.batch_execute(&record).await;
+    }
+    // The statements of one message are one transaction.
+    target.batch_execute(&format!("{statement};\n{record}")).await
+}

@@ -1,0 +1,84 @@
+-- An imitation of a database of TimescaleDB 2.13, for which Debian has no package. Chunks inherit from their
+-- hypertable, and tables stand in for the information views.
+CREATE SCHEMA timescaledb_information;
+CREATE SCHEMA _timescaledb_internal;
+CREATE SCHEMA _timescaledb_config;
+CREATE FUNCTION time_bucket(interval, timestamptz) RETURNS timestamptz IMMUTABLE RETURN date_bin($1, $2, '2000-01-03Z');
+ALTER EXTENSION plpgsql ADD FUNCTION time_bucket;
+CREATE FUNCTION _timescaledb_internal.insert_blocker() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN RETURN NULL; END';
+
+CREATE TABLE conditions (time timestamptz NOT NULL, device text NOT NULL, temperature int);
+CREATE INDEX ON conditions (time DESC);
+CREATE TRIGGER ts_insert_blocker BEFORE INSERT ON conditions
+FOR EACH ROW EXECUTE FUNCTION _timescaledb_internal.insert_blocker();
+CREATE TABLE _timescaledb_internal._hyper_1_1_chunk () INHERITS (conditions);
+CREATE TABLE _hyper_1_2_chunk () INHERITS (conditions);
+INSERT INTO _timescaledb_internal._hyper_1_1_chunk VALUES ('2024-01-01 01:00Z', 'a', 1), ('2024-01-01 02:00Z', 'a', 2);
+INSERT INTO _hyper_1_2_chunk VALUES ('2024-01-02 00:00Z', 'a', 4), ('2024-01-02 05:00Z', 'b', 8);
+
+CREATE TABLE ticks (tick bigint NOT NULL, value int);
+INSERT INTO ticks VALUES (1, 1), (1000, 2);
+CREATE FUNCTION current_tick() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT 2000::bigint';
+CREATE FUNCTION doubled() RETURNS trigger LANGUAGE plpgsql AS 'BEGIN NEW.value := NEW.value * 2; RETURN NEW; END';
+CREATE TRIGGER doubled BEFORE INSERT ON ticks FOR EACH ROW EXECUTE FUNCTION doubled();
+CREATE PROCEDURE greet(job_id int, config jsonb) LANGUAGE plpgsql AS 'BEGIN RAISE NOTICE ''%'', config; END';
+
+-- The aggregate has a bucket whose rows were dropped.
+CREATE VIEW _timescaledb_internal._direct_view_3 AS
+SELECT time_bucket('1 day', time) AS day, device, sum(temperature) AS total FROM conditions GROUP BY 1, 2;
+CREATE TABLE _timescaledb_internal._materialized_hypertable_3 AS
+TABLE _timescaledb_internal._direct_view_3 UNION ALL VALUES ('2023-06-01Z'::timestamptz, 'a', 77);
+CREATE VIEW daily AS TABLE _timescaledb_internal._materialized_hypertable_3;
+
+SET search_path = timescaledb_information, public;
+CREATE TABLE hypertables (hypertable_schema name, hypertable_name name, compression_enabled bool, replication_factor int2);
+INSERT INTO hypertables VALUES ('public', 'conditions', true, 1), ('public', 'ticks', false, NULL);
+
+CREATE TABLE dimensions (
+    hypertable_schema name, hypertable_name name, dimension_number bigint, column_name name, column_type regtype,
+    time_interval interval, integer_interval bigint, integer_now_func name, num_partitions int2);
+INSERT INTO dimensions VALUES
+    ('public', 'conditions', 1, 'time', 'timestamptz', '1 day', NULL, NULL, NULL),
+    ('public', 'conditions', 2, 'device', 'text', NULL, NULL, NULL, 3),
+    ('public', 'ticks', 1, 'tick', 'bigint', NULL, 1000, 'current_tick', NULL),
+    ('_timescaledb_internal', '_materialized_hypertable_3', 1, 'day', 'timestamptz', '10 days', NULL, NULL, NULL);
+
+CREATE TABLE chunks (
+    hypertable_schema name, hypertable_name name, chunk_schema name, chunk_name name, range_start timestamptz,
+    range_end timestamptz, range_start_integer bigint, range_end_integer bigint, is_compressed bool);
+INSERT INTO chunks VALUES
+    ('public', 'conditions', '_timescaledb_internal', '_hyper_1_1_chunk', '2024-01-01Z', '2024-01-02Z', NULL, NULL, true),
+    ('public', 'conditions', 'public', '_hyper_1_2_chunk', '2024-01-02Z', '2024-01-03Z', NULL, NULL, false),
+    ('public', 'ticks', '_timescaledb_internal', '_hyper_2_3_chunk', NULL, NULL, 0, 1000, false),
+    ('public', 'ticks', '_timescaledb_internal', '_hyper_2_4_chunk', NULL, NULL, 1000, 2000, false);
+
+CREATE TABLE compression_settings (
+    hypertable_schema name, hypertable_name name, attname name, segmentby_column_index int2, orderby_column_index int2,
+    orderby_asc bool, orderby_nullsfirst bool);
+INSERT INTO compression_settings VALUES
+    ('public', 'conditions', 'device', 1, NULL, NULL, NULL), ('public', 'conditions', 'time', NULL, 1, false, true);
+
+CREATE TABLE continuous_aggregates (
+    view_schema name, view_name name, materialized_only bool, compression_enabled bool,
+    materialization_hypertable_schema name, materialization_hypertable_name name, view_definition text);
+INSERT INTO continuous_aggregates VALUES ('public', 'daily', true, true, '_timescaledb_internal',
+    '_materialized_hypertable_3', pg_get_viewdef('_timescaledb_internal._direct_view_3'::regclass));
+
+CREATE TABLE jobs (
+    job_id int, proc_name name, hypertable_schema name, hypertable_name name, config jsonb,
+    proc_schema name DEFAULT '_timescaledb_functions', schedule_interval interval DEFAULT '2 hours',
+    max_runtime interval DEFAULT '0', max_retries int DEFAULT 7, retry_period interval DEFAULT '5 min',
+    scheduled bool DEFAULT true, fixed_schedule bool DEFAULT true, initial_start timestamptz DEFAULT '2100-01-01Z');
+INSERT INTO jobs VALUES
+    (1, 'policy_telemetry', NULL, NULL, NULL),
+    (1000, 'policy_retention', 'public', 'conditions', '{"hypertable_id": 1, "drop_after": "100 years"}'),
+    (1001, 'policy_compression', 'public', 'conditions', '{"hypertable_id": 1, "compress_after": "7 days"}'),
+    (1002, 'policy_retention', 'public', 'ticks', '{"hypertable_id": 2, "drop_after": 5000}'),
+    (1003, 'policy_refresh_continuous_aggregate', '_timescaledb_internal', '_materialized_hypertable_3',
+     '{"mat_hypertable_id": 3, "start_offset": "1 mon", "end_offset": null}'),
+    (1004, 'greet', NULL, NULL, '{"whom": "all"}'),
+    (1005, 'policy_retention', 'public', 'daily', '{"hypertable_id": 3, "drop_after": "1 day"}');
+UPDATE jobs SET proc_schema = 'public' WHERE job_id = 1004;
+UPDATE jobs SET scheduled = false WHERE job_id = 1005;
+CREATE TABLE _timescaledb_config.bgw_job AS SELECT 1000 AS id, 'Europe/Berlin' AS timezone;
+RESET search_path;
