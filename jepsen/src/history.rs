@@ -1,65 +1,153 @@
-//! The requests of all clients and their answers, in the order of events.
+//! Everything that happened in a run. All times are microseconds since its start, from one monotonic clock.
 
-use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::path::Path;
 
-/// Number of an append. Each of its rows contains it.
-pub type OpId = i64;
+use serde::{Deserialize, Serialize};
 
-/// The result of an append, as its client knows it.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Told {
-    Acknowledged,
-    /// An SQLSTATE that guarantees that nothing was applied.
-    Refused(String),
-    /// 08007, or a broken connection.
+use crate::Error;
+use crate::settings::{Nemesis, Settings, Workload};
+
+const FILE: &str = "history.json";
+pub const REGISTERS: i64 = 5;
+pub const ACCOUNTS: i64 = 24;
+pub const OPENING_BALANCE: i64 = 1000;
+
+#[derive(Serialize, Deserialize)]
+pub struct History {
+    pub settings: Settings,
+    /// The start on the clock of the nodes' logs.
+    pub start_unix_us: u64,
+    /// In the order of their ends.
+    pub operations: Vec<Operation>,
+    pub faults: Vec<Fault>,
+    /// The time at which the clients were told to stop.
+    pub end_us: u64,
+    /// Broken promises that no operation shows: a crash, a cluster that does not recover.
+    pub incidents: Vec<String>,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Operation {
+    /// The access node that was asked, from 0.
+    pub gateway: usize,
+    pub start_us: u64,
+    pub end_us: u64,
+    pub call: Call,
+    pub outcome: Outcome,
+}
+
+/// A request. Ids and written values are positive, and unique within their workload.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Call {
+    /// Adds rows with the marks 1, 2, 4, ...
+    Append {
+        id: i64,
+        rows: i64,
+    },
+    /// Returns (id, rows, sum of marks) for the appends from an id on.
+    ReadAppends {
+        from: i64,
+    },
+    Write {
+        key: i64,
+        value: i64,
+    },
+    /// Returns (value), which is 0 before the first write.
+    Read {
+        key: i64,
+    },
+    Transfer {
+        id: i64,
+        from: i64,
+        to: i64,
+        amount: i64,
+    },
+    /// Returns (account, balance).
+    ReadBalances,
+    /// Returns (account, balance), and (-id, amount) of each transfer, from one snapshot.
+    Audit,
+    Move {
+        chunk: String,
+        source: String,
+        target: String,
+    },
+}
+
+pub type Rows = Vec<Vec<i64>>;
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum Outcome {
+    Acknowledged(Rows),
+    /// Surely not applied. The text begins with the SQLSTATE, if there is one.
+    Failed(String),
+    /// May be applied, also later.
     Unknown(String),
 }
 
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Event {
-    Invoked {
-        op: OpId,
-        rows: i64,
-    },
-    Ended {
-        op: OpId,
-        told: Told,
-    },
-    /// A read was sent; `read` numbers it.
-    ReadInvoked {
-        read: usize,
-    },
-    /// The number of rows for each append, from one snapshot.
-    ReadEnded {
-        read: usize,
-        rows: BTreeMap<OpId, i64>,
-    },
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub struct Fault {
+    pub nemesis: Nemesis,
+    pub victims: String,
+    pub start_us: u64,
+    pub healed_us: u64,
+    /// The time at which all chunks had all their copies again.
+    pub recovered_us: u64,
 }
-
-/// The events of all clients in one order. An event that is recorded before another one also happened before it.
-#[derive(Debug, Default)]
-pub struct History(Mutex<Vec<Event>>);
 
 impl History {
-    pub fn record(&self, event: Event) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).push(event);
+    pub fn read(folder: &Path) -> Result<Self, Error> {
+        let path = folder.join(FILE);
+        let bytes = std::fs::read(&path).map_err(|error| format!("could not read {}: {error}", path.display()))?;
+        Ok(serde_json::from_slice(&bytes).map_err(|error| format!("{} is no history: {error}", path.display()))?)
     }
 
-    #[must_use]
-    pub fn events(&self) -> Vec<Event> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+    pub fn write(&self, folder: &Path) -> Result<(), Error> {
+        Ok(std::fs::write(folder.join(FILE), serde_json::to_vec(self)?)?)
     }
 }
 
-/// Classifies a failure by its SQLSTATE: 40001, 53xxx and 57P0x guarantee that nothing was applied (R25).
-#[must_use]
-pub fn told_of(sqlstate: Option<&str>, message: &str) -> Told {
-    match sqlstate {
-        Some(code) if code == "40001" || code.starts_with("53") || code.starts_with("57P0") => {
-            Told::Refused(code.to_owned())
+impl Operation {
+    /// The answer of an acknowledged operation.
+    pub fn rows(&self) -> Option<&Rows> {
+        match &self.outcome {
+            Outcome::Acknowledged(rows) => Some(rows),
+            _ => None,
         }
-        Some(code) => Told::Unknown(code.to_owned()),
-        None => Told::Unknown(message.to_owned()),
     }
+
+    pub fn error(&self) -> Option<&str> {
+        match &self.outcome {
+            Outcome::Acknowledged(_) => None,
+            Outcome::Failed(error) | Outcome::Unknown(error) => Some(error),
+        }
+    }
+
+    pub fn has_failed(&self) -> bool {
+        matches!(self.outcome, Outcome::Failed(_))
+    }
+
+    /// Whether this shows that a workload can write. An append of one row does not: it may have missed the fault.
+    pub fn is_progress_of(&self, workload: Workload) -> bool {
+        let is_narrow = matches!(self.call, Call::Append { rows: 1, .. });
+        self.call.workload() == workload && self.call.is_write() && !is_narrow && self.rows().is_some()
+    }
+}
+
+impl Call {
+    pub fn workload(&self) -> Workload {
+        match self {
+            Self::Append { .. } | Self::ReadAppends { .. } => Workload::Append,
+            Self::Write { .. } | Self::Read { .. } => Workload::Register,
+            Self::Transfer { .. } | Self::ReadBalances | Self::Audit => Workload::Bank,
+            Self::Move { .. } => Workload::Moves,
+        }
+    }
+
+    pub fn is_write(&self) -> bool {
+        matches!(self, Self::Append { .. } | Self::Write { .. } | Self::Transfer { .. } | Self::Move { .. })
+    }
+}
+
+pub fn seconds(time_us: u64) -> f64 {
+    time_us as f64 / 1e6
 }

@@ -1,258 +1,328 @@
-//! A cluster of real processes on loopback, in a temporary folder. The system chooses the ports at the first start, and
-//! restarts keep them. All processes end with the lab.
+//! A cluster of real processes, with the means to break it. Processes and data end with the lab; the logs stay.
 
+mod system;
+mod bridge;
+mod proxy;
+mod sql;
+
+use std::fs::{self, File};
+use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, Stdio};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
-use tokio_postgres::{Client, NoTls};
+use tokio::time::{Instant, sleep, timeout, timeout_at};
 
-use crate::Error;
+use crate::settings::{Nemesis, Settings};
+use crate::{Error, describe};
+pub use bridge::Bridge;
+use proxy::Proxies;
+pub use sql::Session;
+pub use system::Isolation;
+use system::{Child, Disk, program};
 
-/// Longest wait for a node or the cluster to be ready.
-const START_TIMEOUT: Duration = Duration::from_secs(60);
-const POLL_PAUSE: Duration = Duration::from_millis(20);
-
-/// Number of nodes for each role.
-#[derive(Clone, Copy, Debug)]
-pub struct Shape {
-    pub access: usize,
-    pub data: usize,
-}
+pub const ACCESS_NODES: usize = 3;
+const DATA_NODES: usize = 5;
+/// Every node has an IP address of its own, and these ports on it.
+const SQL_PORT: u16 = 24433;
+const CLUSTER_PORT: u16 = 24435;
+const ADMIN_PORT: u16 = 24436;
+/// Small limits, so that flushes and the recycling of logs happen within a short run.
+const NODE_FLAGS: &str = "--shards 2 --set data.wal_file=1MiB --set data.memtable=2MiB";
+/// Longest wait for anything that the cluster does by itself.
+const PATIENCE: Duration = Duration::from_secs(90);
+const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 pub struct Lab {
-    folder: TempDir,
+    /// Access nodes come first. A node's index never changes.
+    nodes: Vec<Node>,
+    network: Network,
+    /// Pairs of sender and receiver.
+    cut: Vec<(usize, usize)>,
+    /// Set if data nodes get disks that can be filled.
+    mounts: Option<Isolation>,
+    settings: Settings,
     binary: PathBuf,
-    nodes: Vec<LabNode>,
+    logs: PathBuf,
+    folder: TempDir,
 }
 
-/// A node whose process may be running or not.
-pub struct LabNode {
-    pub name: String,
-    pub role: &'static str,
+enum Network {
+    Bridge(Bridge),
+    Proxies(Proxies),
+}
+
+struct Node {
+    name: String,
+    /// The address at which other nodes reach this one.
+    advertised: SocketAddr,
     child: Option<Child>,
-    /// Addresses, chosen at the first start.
-    sql: String,
-    cluster: String,
-    admin: String,
-    join: Vec<String>,
+    disk: Option<Disk>,
+    is_removed: bool,
 }
 
 impl Lab {
     /// Starts the cluster and waits until every node is ready.
-    pub async fn start(shape: Shape) -> Result<Self, Error> {
-        let mut lab = Self { folder: tempfile::tempdir()?, binary: binary()?, nodes: Vec::new() };
-        lab.add_node("access", "an1".to_owned(), Vec::new())?;
-        let first = lab.nodes[0].cluster.clone();
-        lab.init_cluster(&first)?;
-        for number in 2..=shape.access {
-            lab.add_node("access", format!("an{number}"), vec![first.clone()])?;
+    pub async fn start(
+        settings: &Settings,
+        isolation: Option<Isolation>,
+        bridge: Option<Bridge>,
+        binary: &Path,
+        logs: &Path,
+    ) -> Result<Self, Error> {
+        let mut lab = Self {
+            nodes: Vec::new(),
+            network: bridge.map_or_else(|| Network::Proxies(Proxies::default()), Network::Bridge),
+            cut: Vec::new(),
+            mounts: isolation.filter(|_| settings.nemeses.contains(&Nemesis::FullDisk)),
+            settings: settings.clone(),
+            binary: binary.to_owned(),
+            logs: logs.to_owned(),
+            folder: TempDir::with_prefix("meridian-jepsen-")?,
+        };
+        let rules = format!("host all all {} trust\nhost all all 127.0.0.0/8 trust\n", bridge::SUBNET);
+        fs::write(lab.folder.path().join("rules"), rules)?;
+        lab.add_node().await?;
+        lab.meridian(&format!("cluster init --timeout 60 --replication-factor {}", settings.copies)).await?;
+        for _ in 1..ACCESS_NODES + DATA_NODES {
+            lab.add_node().await?;
         }
-        let access: Vec<String> = lab.nodes.iter().map(|node| node.cluster.clone()).collect();
-        for number in 1..=shape.data {
-            lab.add_node("data", format!("dn{number}"), access.clone())?;
-        }
-        lab.wait_ready().await?;
-        // The first access node had nothing to join. After a restart it uses these addresses.
-        lab.nodes[0].join = access;
+        lab.wait_whole().await?;
         Ok(lab)
     }
 
-    #[must_use]
-    pub fn nodes(&self) -> &[LabNode] {
-        &self.nodes
+    /// The nodes that belong to the cluster.
+    pub fn members(&self) -> Vec<usize> {
+        (0..self.nodes.len()).filter(|node| !self.nodes[*node].is_removed).collect()
     }
 
-    /// Folder of a node.
-    #[must_use]
-    pub fn data_dir(&self, node: usize) -> PathBuf {
-        self.folder.path().join(&self.nodes[node].name)
+    pub fn data_nodes(&self) -> Vec<usize> {
+        self.members().split_off(ACCESS_NODES)
     }
 
-    /// The node's output on stderr.
-    #[must_use]
-    pub fn log(&self, node: usize) -> String {
-        std::fs::read_to_string(self.log_path(node)).unwrap_or_default()
+    pub fn name(&self, node: usize) -> &str {
+        &self.nodes[node].name
     }
 
-    /// Kills a node's process, as a power cut would. Does nothing if it is not running.
-    pub fn kill(&mut self, node: usize) -> Result<(), Error> {
-        if let Some(mut child) = self.nodes[node].child.take() {
-            child.kill()?;
-            child.wait()?;
+    pub fn gateways(&self) -> Vec<SocketAddr> {
+        self.nodes[..ACCESS_NODES].iter().map(|node| node.address(SQL_PORT)).collect()
+    }
+
+    /// The leader of the meta group.
+    pub async fn leader(&self) -> Result<usize, Error> {
+        let ask = async || {
+            let status = self.status().await?;
+            let leads = |node: &Node| status["leader_address"] == node.advertised.to_string();
+            Ok(self.nodes.iter().position(leads).ok_or("there is none")?)
+        };
+        eventually("a leader", ask).await
+    }
+
+    /// Starts the next node. All after the first three are data nodes.
+    pub async fn add_node(&mut self) -> Result<usize, Error> {
+        let node = self.nodes.len();
+        let data_number = node.checked_sub(ACCESS_NODES);
+        let name = data_number.map_or(format!("an{}", node + 1), |number| format!("dn{}", number + 1));
+        let advertised = match &mut self.network {
+            Network::Bridge(bridge) => (bridge.add_host()?, CLUSTER_PORT).into(),
+            Network::Proxies(proxies) => proxies.add_host(CLUSTER_PORT).await?,
+        };
+        let folder = self.folder.path().join(&name);
+        fs::create_dir(&folder)?;
+        let disk = data_number.and(self.mounts).map(|isolation| Disk::mount(isolation, folder)).transpose()?;
+        self.nodes.push(Node { name, advertised, child: None, disk, is_removed: false });
+        self.spawn(node)?;
+        Ok(node)
+    }
+
+    /// Waits until a node is drained, and takes it out of the cluster.
+    pub async fn remove(&mut self, node: usize) -> Result<(), Error> {
+        self.meridian(&format!("node drain {}", self.name(node))).await?;
+        self.meridian(&format!("node remove {}", self.name(node))).await?;
+        let node = &mut self.nodes[node];
+        (node.child, node.disk, node.is_removed) = (None, None, true);
+        Ok(())
+    }
+
+    pub fn kill(&mut self, nodes: &[usize]) {
+        // All get the signal before the first is waited for.
+        self.signal(nodes, libc::SIGKILL);
+        nodes.iter().for_each(|node| self.nodes[*node].child = None);
+    }
+
+    pub fn pause(&mut self, nodes: &[usize]) {
+        self.signal(nodes, libc::SIGSTOP);
+    }
+
+    pub fn wipe(&mut self, node: usize) -> Result<(), Error> {
+        self.kill(&[node]);
+        Ok(fs::remove_dir_all(self.data_dir(node))?)
+    }
+
+    pub fn fill_disk(&self, node: usize) -> Result<(), Error> {
+        Ok(self.nodes[node].disk.as_ref().ok_or("the node has no disk of its own")?.fill()?)
+    }
+
+    /// Drops all traffic from the senders to the receivers. Clients still reach every access node.
+    pub fn cut(&mut self, senders: &[usize], receivers: &[usize]) -> Result<(), Error> {
+        for link in senders.iter().flat_map(|sender| receivers.iter().map(|receiver| (*sender, *receiver))) {
+            self.cut.push(link);
+            self.set_link(link, true)?;
         }
         Ok(())
     }
 
-    /// Starts a killed node again with the same folder and addresses.
-    pub fn restart(&mut self, node: usize) -> Result<(), Error> {
-        if self.nodes[node].child.is_none() {
-            self.spawn(node)?;
-        }
-        Ok(())
-    }
-
-    /// Waits until every running node reports that it is ready.
-    pub async fn wait_ready(&mut self) -> Result<(), Error> {
-        let deadline = Instant::now() + START_TIMEOUT;
-        for index in 0..self.nodes.len() {
-            while self.nodes[index].child.is_some() && !is_ready(&self.nodes[index].admin).await {
-                let ended = match &mut self.nodes[index].child {
-                    Some(child) => child.try_wait()?,
-                    None => None,
-                };
-                if ended.is_some() || Instant::now() > deadline {
-                    let name = &self.nodes[index].name;
-                    return Err(format!("{name} is not ready ({ended:?}); its log:\n{}", self.log(index)).into());
-                }
-                tokio::time::sleep(POLL_PAUSE).await;
+    /// Ends every fault: connects all links, frees the disks, and resumes or restarts the processes.
+    pub fn heal(&mut self) -> Result<(), Error> {
+        std::mem::take(&mut self.cut).into_iter().try_for_each(|link| self.set_link(link, false))?;
+        for node in self.members() {
+            self.nodes[node].disk.iter().try_for_each(Disk::free)?;
+            match &mut self.nodes[node].child {
+                Some(child) => child.signal(libc::SIGCONT),
+                None => self.spawn(node)?,
             }
         }
         Ok(())
     }
 
-    /// A connection through an access node.
-    pub async fn connect(&self, access: usize) -> Result<Client, Error> {
-        connect(&self.nodes[access].sql).await
+    /// Waits until all nodes are ready, all access nodes vote, and all chunks have all their copies.
+    pub async fn wait_whole(&mut self) -> Result<(), Error> {
+        let ask = async || match self.take_ended() {
+            Some(ended) => Ok(Err(ended.into())),
+            None => self.check_whole().await.map(Ok),
+        };
+        eventually("a whole cluster", ask).await?
     }
 
-    /// SQL addresses of the access nodes.
-    #[must_use]
-    pub fn sql_addresses(&self) -> Vec<String> {
-        self.nodes.iter().filter(|node| node.role == "access").map(|node| node.sql.clone()).collect()
+    /// The first panic in each node's log.
+    pub fn panics(&self) -> Vec<String> {
+        let first = |node: usize| {
+            let log = fs::read_to_string(self.log_path(node)).ok()?;
+            let lines: Vec<&str> = log[log.find("panicked at")?..].lines().take(2).collect();
+            Some(format!("{} {}", self.name(node), lines.join(" ")))
+        };
+        (0..self.nodes.len()).filter_map(first).collect()
     }
 
-    /// Index of the access node that leads the meta group, according to the cluster's status.
-    pub fn meta_leader(&self) -> Result<Option<usize>, Error> {
-        let addresses: Vec<&str> =
-            self.nodes.iter().filter(|n| n.role == "access" && n.child.is_some()).map(|n| n.cluster.as_str()).collect();
-        let output = self
-            .command()
-            .args(["cluster", "status", "--json", "--cluster", &addresses.join(",")])
-            .stderr(Stdio::null())
-            .output()?;
-        let status: Value = serde_json::from_slice(&output.stdout).unwrap_or(Value::Null);
-        let leader = status["leader_address"].as_str().unwrap_or_default();
-        Ok(self.nodes.iter().position(|node| node.cluster == leader))
+    /// Runs a command of the binary against this cluster, and returns its output.
+    pub async fn meridian(&self, words: &str) -> Result<Vec<u8>, Error> {
+        let mut command = tokio::process::Command::from(program(&self.binary));
+        command.args(words.split(' ')).args(["--cluster", &self.access_addresses(None)]).kill_on_drop(true);
+        let output = timeout(PATIENCE, command.output()).await.map_err(|_| format!("`{words}` does not end"))??;
+        if !output.status.success() {
+            return Err(format!("`{words}`: {}", String::from_utf8_lossy(&output.stderr).trim()).into());
+        }
+        Ok(output.stdout)
     }
 
-    fn add_node(&mut self, role: &'static str, name: String, join: Vec<String>) -> Result<(), Error> {
-        let any = || "127.0.0.1:0".to_owned();
-        self.nodes.push(LabNode { name, role, child: None, sql: any(), cluster: any(), admin: any(), join });
-        self.spawn(self.nodes.len() - 1)
+    async fn status(&self) -> Result<Value, Error> {
+        Ok(serde_json::from_slice(&self.meridian("cluster status --json").await?)?)
+    }
+
+    async fn check_whole(&self) -> Result<(), Error> {
+        for node in self.members() {
+            self.nodes[node].check_ready().await.map_err(|error| format!("{}: {error}", self.name(node)))?;
+        }
+        let status = self.status().await?;
+        let voters = status["members"].as_array().into_iter().flatten().filter(|member| member["voter"] == true);
+        if voters.count() < ACCESS_NODES {
+            return Err("an access node does not vote".into());
+        }
+        let copies = self.settings.copies;
+        let query = format!("SELECT * FROM meridian_information.placement WHERE live_copies < {copies}");
+        let lacking = Session::open(self.gateways()[0]).await?.texts(&query).await?;
+        let Some(first) = lacking.first() else { return Ok(()) };
+        Err(format!("{} chunks lack copies, such as {}", lacking.len(), first.join(" ")).into())
+    }
+
+    /// Describes a process that has ended by itself, and forgets it.
+    fn take_ended(&mut self) -> Option<String> {
+        (0..self.nodes.len()).find_map(|node| {
+            let status = self.nodes[node].child.as_mut()?.0.try_wait().ok()??;
+            self.nodes[node].child = None;
+            let log = fs::read_to_string(self.log_path(node)).unwrap_or_default();
+            Some(format!("{} ended by itself ({status}): {}", self.name(node), log.lines().last().unwrap_or_default()))
+        })
     }
 
     fn spawn(&mut self, index: usize) -> Result<(), Error> {
-        let node = &self.nodes[index];
-        let mut command = self.command();
-        command.args(["start", "--json", "--role", node.role, "--name", &node.name]);
-        command.arg("--data-dir").arg(self.data_dir(index));
-        command.args(["--sql-listen", &node.sql, "--cluster-listen", &node.cluster, "--admin-listen", &node.admin]);
-        command.args(["--shards", "2"]);
-        if !node.join.is_empty() {
-            command.args(["--join", &node.join.join(",")]);
-        }
-        let log = std::fs::File::options().create(true).append(true).open(self.log_path(index))?;
-        let mut child = command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log).spawn()?;
-        let announced = first_line(&mut child);
-        let node = &mut self.nodes[index];
-        node.child = Some(child);
-        let Ok(announced) = announced else {
-            return Err(format!("{} did not come up; its log:\n{}", self.nodes[index].name, self.log(index)).into());
+        let (node, role) = (&self.nodes[index], if index < ACCESS_NODES { "access" } else { "data" });
+        let mut command = match &self.network {
+            Network::Bridge(bridge) => bridge.program(index, &self.binary),
+            Network::Proxies(_) => program(&self.binary),
         };
-        let address = |key: &str, old: &str| announced[key].as_str().unwrap_or(old).to_owned();
-        node.sql = address("sql", &node.sql);
-        node.cluster = address("cluster", &node.cluster);
-        node.admin = address("admin", &node.admin);
+        command.args(["start", "--role", role, "--name", &node.name, "--data-dir"]).arg(self.data_dir(index));
+        for (door, port) in [("sql", SQL_PORT), ("cluster", CLUSTER_PORT), ("admin", ADMIN_PORT)] {
+            command.arg(format!("--{door}-listen={}", node.address(port)));
+        }
+        command.arg(format!("--cluster-advertise={}", node.advertised));
+        command.arg(format!("--join={}", self.access_addresses(Some(index))));
+        command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
+        command.args(NODE_FLAGS.split(' ')).args(self.settings.set.iter().map(|pair| format!("--set={pair}")));
+        let log = File::options().create(true).append(true).open(self.log_path(index))?;
+        let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
+        if let Network::Proxies(proxies) = &self.network {
+            proxies.set_process_id(index, child.id());
+        }
+        self.nodes[index].child = Some(Child(child));
         Ok(())
     }
 
-    fn init_cluster(&self, address: &str) -> Result<(), Error> {
-        let output = self.command().args(["cluster", "init", "--cluster", address]).output()?;
-        if output.status.success() {
-            return Ok(());
+    fn signal(&mut self, nodes: &[usize], signal: libc::c_int) {
+        for node in nodes {
+            self.nodes[*node].child.iter_mut().for_each(|child| child.signal(signal));
         }
-        Err(format!("cluster init: {}", String::from_utf8_lossy(&output.stderr)).into())
     }
 
-    fn command(&self) -> Command {
-        let mut command = Command::new(&self.binary);
-        for (name, _) in std::env::vars_os() {
-            if name.to_string_lossy().starts_with("MERIDIAN_") {
-                command.env_remove(name);
-            }
+    fn set_link(&self, (sender, receiver): (usize, usize), is_cut: bool) -> Result<(), Error> {
+        match &self.network {
+            Network::Bridge(bridge) => bridge.set_link(sender, receiver, is_cut)?,
+            Network::Proxies(proxies) => proxies.set_link(sender, receiver, is_cut),
         }
-        command
+        Ok(())
+    }
+
+    fn access_addresses(&self, except: Option<usize>) -> String {
+        let others = self.nodes.iter().take(ACCESS_NODES).enumerate().filter(|(index, _)| Some(*index) != except);
+        others.map(|(_, node)| node.advertised.to_string()).collect::<Vec<_>>().join(",")
+    }
+
+    fn data_dir(&self, node: usize) -> PathBuf {
+        self.folder.path().join(self.name(node)).join("data")
     }
 
     fn log_path(&self, node: usize) -> PathBuf {
-        self.folder.path().join(format!("{}.log", self.nodes[node].name))
+        self.logs.join(format!("{}.log", self.name(node)))
     }
 }
 
-impl LabNode {
-    #[must_use]
-    pub fn is_running(&self) -> bool {
-        self.child.is_some()
+impl Node {
+    fn address(&self, port: u16) -> SocketAddr {
+        (self.advertised.ip(), port).into()
     }
-}
 
-impl Drop for Lab {
-    fn drop(&mut self) {
-        for node in &mut self.nodes {
-            if let Some(child) = &mut node.child {
-                // An error means that the process has already ended.
-                let _ = child.kill();
-                let _ = child.wait();
-            }
-        }
-    }
-}
-
-/// Connects to an SQL address. The connection runs in the background and ends with the client.
-pub async fn connect(address: &str) -> Result<Client, Error> {
-    let url = format!("postgresql://meridian@{address}/meridian?connect_timeout=2");
-    let (client, connection) = tokio_postgres::connect(&url, NoTls).await?;
-    // The statement that uses a broken connection reports its error.
-    tokio::spawn(async move {
-        let _ = connection.await;
-    });
-    Ok(client)
-}
-
-/// The binary under test: `MERIDIAN_BIN`, or the one in the same target folder.
-fn binary() -> Result<PathBuf, Error> {
-    if let Some(path) = std::env::var_os("MERIDIAN_BIN") {
-        return Ok(path.into());
-    }
-    let own = std::env::current_exe()?;
-    let found = own.ancestors().skip(1).take(2).map(|folder| folder.join("meridian")).find(|path| path.exists());
-    found.ok_or_else(|| format!("no meridian binary beside {}; set MERIDIAN_BIN", Path::new(&own).display()).into())
-}
-
-/// Reads the first line of a node's output, which has its addresses.
-fn first_line(child: &mut Child) -> Result<Value, Error> {
-    let stdout = child.stdout.take().ok_or("no standard output")?;
-    let mut lines = std::io::BufReader::new(stdout);
-    let mut line = String::new();
-    std::io::BufRead::read_line(&mut lines, &mut line)?;
-    // Further output is discarded. Otherwise it would fill the pipe and block the node.
-    std::thread::spawn(move || std::io::copy(&mut lines, &mut std::io::sink()));
-    Ok(serde_json::from_str(&line)?)
-}
-
-async fn is_ready(address: &str) -> bool {
-    let ask = async {
-        let mut stream = TcpStream::connect(address).await?;
+    async fn check_ready(&self) -> Result<(), Error> {
+        let mut stream = TcpStream::connect(self.address(ADMIN_PORT)).await?;
         stream.write_all(b"GET /health/ready HTTP/1.1\r\nHost: lab\r\nConnection: close\r\n\r\n").await?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).await?;
-        Ok::<_, std::io::Error>(answer)
-    };
-    let answer = tokio::time::timeout(Duration::from_secs(2), ask).await;
-    matches!(answer, Ok(Ok(answer)) if answer.starts_with("HTTP/1.1 200"))
+        if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer.lines().last().unwrap_or_default().into()) }
+    }
+}
+
+/// Repeats an attempt until it succeeds. Fails with its last error when the time is up.
+pub async fn eventually<T>(what: &str, mut attempt: impl AsyncFnMut() -> Result<T, Error>) -> Result<T, Error> {
+    let (deadline, mut reason) = (Instant::now() + PATIENCE, "no answer".to_owned());
+    while Instant::now() < deadline {
+        match timeout_at(deadline, attempt()).await {
+            Ok(Ok(value)) => return Ok(value),
+            Ok(Err(error)) => reason = describe(&error),
+            Err(_) => break,
+        }
+        sleep(POLL_PAUSE).await;
+    }
+    Err(format!("waited {PATIENCE:?} for {what}: {reason}").into())
 }

@@ -1,59 +1,159 @@
-//! Kills nodes and starts them again, by a seed.
+//! Causes faults, one after another, by a seed. After each, the cluster must become whole again and take writes.
 
+use std::ops::Range;
 use std::time::Duration;
 
-use rand::seq::IndexedRandom;
+use rand::seq::SliceRandom;
 use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
+use tokio::time::sleep;
 
-use crate::Error;
+use crate::history::{Fault, seconds};
 use crate::lab::Lab;
+use crate::settings::{Nemesis, Settings, names};
+use crate::workload::Clients;
+use crate::{Error, describe};
 
-/// The next fault.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Fault {
-    KillOne(usize),
-    KillMetaLeader,
-    /// Kills all processes at once, like a power cut.
-    KillAll,
+/// A node counts as dead after two seconds. Brief faults end before or during the failover, long ones after it.
+const BRIEF_MS: Range<u64> = 0..2600;
+const LONG_MS: Range<u64> = 3000..4000;
+const CALM_MS: Range<u64> = 200..1000;
+/// The share of faults that are brief, after the first round.
+const BRIEF_SHARE: f64 = 0.3;
+const FLAPS: usize = 3;
+
+/// Runs rounds in which each nemesis has one turn. The first round is always completed.
+pub async fn run(settings: &Settings, lab: &mut Lab, clients: &Clients, faults: &mut Vec<Fault>) -> Result<(), Error> {
+    let random = ChaCha8Rng::seed_from_u64(settings.seed);
+    let mut striker = Striker { lab, clients, random, has_backups: settings.copies > 1, is_first_round: true };
+    let mut nemeses = settings.nemeses.clone();
+    clients.wait_for_writes().await?;
+    loop {
+        nemeses.shuffle(&mut striker.random);
+        for &nemesis in &nemeses {
+            striker.wait(CALM_MS).await;
+            if !striker.is_first_round && seconds(clients.now_us()) >= settings.minutes * 60.0 {
+                return Ok(());
+            }
+            striker.turn(nemesis, faults).await?;
+        }
+        striker.is_first_round = false;
+    }
 }
 
-pub struct Nemesis {
+struct Striker<'a> {
+    lab: &'a mut Lab,
+    clients: &'a Clients,
     random: ChaCha8Rng,
+    has_backups: bool,
+    is_first_round: bool,
 }
 
-impl Nemesis {
-    #[must_use]
-    pub fn new(seed: u64) -> Self {
-        Self { random: ChaCha8Rng::seed_from_u64(seed) }
+impl Striker<'_> {
+    async fn turn(&mut self, nemesis: Nemesis, faults: &mut Vec<Fault>) -> Result<(), Error> {
+        let nodes = self.pick_victims(nemesis).await?;
+        let victims = nodes.iter().map(|node| self.lab.name(*node)).collect::<Vec<_>>().join(" ");
+        let (start_us, title) = (self.clients.now_us(), format!("{} {victims}", names(&[nemesis])));
+        println!("{:6.1} s  {title}", seconds(start_us));
+        let struck = self.strike(nemesis, &nodes).await;
+        self.lab.heal()?;
+        let healed_us = self.clients.now_us();
+        let recovered = self.lab.wait_whole().await;
+        faults.push(Fault { nemesis, victims, start_us, healed_us, recovered_us: self.clients.now_us() });
+        struck.map_err(|error| format!("during {title}: {}", describe(&error)))?;
+        let after = |error: Error| Error::from(format!("after {title}: {}", describe(&error)));
+        recovered.map_err(after)?;
+        self.clients.wait_for_writes().await.map_err(after)
     }
 
-    /// Chooses a fault for a cluster of `nodes` nodes.
-    pub fn pick(&mut self, nodes: usize) -> Fault {
-        match self.random.random_range(0..10) {
-            0 => Fault::KillAll,
-            1..=2 => Fault::KillMetaLeader,
-            _ => Fault::KillOne(self.random.random_range(0..nodes)),
-        }
+    async fn pick_victims(&mut self, nemesis: Nemesis) -> Result<Vec<usize>, Error> {
+        let mut data = self.lab.data_nodes();
+        data.shuffle(&mut self.random);
+        let leader = self.lab.leader().await?;
+        Ok(match nemesis {
+            Nemesis::Kill | Nemesis::Peers | Nemesis::Wipe | Nemesis::FullDisk | Nemesis::AddDrain => vec![data[0]],
+            Nemesis::KillLeader => vec![leader],
+            Nemesis::KillTwo => vec![data[0], data[1]],
+            Nemesis::KillAll => self.lab.members(),
+            Nemesis::Pause | Nemesis::Partition | Nemesis::OneWay | Nemesis::Flap => {
+                match self.random.random_range(0..4) {
+                    0 => vec![leader],
+                    // An old leader and an old primary can together try to answer from their old state.
+                    1 => vec![leader, data[0]],
+                    _ => vec![data[0]],
+                }
+            }
+        })
     }
 
-    /// Kills the victims, waits a while, restarts them, and waits until they are ready.
-    pub async fn strike(&mut self, lab: &mut Lab, fault: &Fault) -> Result<(), Error> {
-        let victims: Vec<usize> = match fault {
-            Fault::KillOne(node) => vec![*node],
-            Fault::KillMetaLeader => lab.meta_leader()?.into_iter().collect(),
-            Fault::KillAll => (0..lab.nodes().len()).collect(),
-        };
-        for victim in &victims {
-            lab.kill(*victim)?;
+    /// Causes a fault and lets it last.
+    async fn strike(&mut self, nemesis: Nemesis, victims: &[usize]) -> Result<(), Error> {
+        let mut others = if nemesis == Nemesis::Peers { self.lab.data_nodes() } else { self.lab.members() };
+        others.retain(|node| !victims.contains(node));
+        match nemesis {
+            Nemesis::Kill | Nemesis::KillLeader => self.lab.kill(victims),
+            Nemesis::Pause => self.lab.pause(victims),
+            Nemesis::Partition | Nemesis::Peers => self.separate(victims, &others)?,
+            Nemesis::OneWay if self.random.random() => self.lab.cut(victims, &others)?,
+            Nemesis::OneWay => self.lab.cut(&others, victims)?,
+            Nemesis::Wipe => self.lab.wipe(victims[0])?,
+            Nemesis::FullDisk => self.lab.fill_disk(victims[0])?,
+            Nemesis::KillTwo => return self.kill_in_turn(victims.chunks(1)).await,
+            Nemesis::KillAll => return self.kill_in_turn([victims]).await,
+            Nemesis::Flap => return self.flap(victims, &others).await,
+            Nemesis::AddDrain => return self.replace(victims[0]).await,
         }
-        // The pause before the restart is random. It may be shorter or longer than an election.
-        let pauses: [u64; 4] = [0, 100, 800, 2500];
-        let pause = pauses.choose(&mut self.random).copied().unwrap_or(0);
-        tokio::time::sleep(Duration::from_millis(pause)).await;
-        for victim in victims {
-            lab.restart(victim)?;
+        self.hold().await
+    }
+
+    /// A long fault lasts until writes have gone on in spite of it.
+    async fn hold(&mut self) -> Result<(), Error> {
+        let is_brief = !self.is_first_round && self.random.random_bool(BRIEF_SHARE);
+        let (clients, must_write) = (self.clients, self.has_backups && !is_brief);
+        let written = async { if must_write { clients.wait_for_writes().await } else { Ok(()) } };
+        tokio::join!(written, self.wait(if is_brief { BRIEF_MS } else { LONG_MS })).0
+    }
+
+    /// Some chunks may lose all their copies for a while, so no writes are expected.
+    async fn kill_in_turn(&mut self, groups: impl IntoIterator<Item = &[usize]>) -> Result<(), Error> {
+        for group in groups {
+            self.lab.heal()?;
+            self.lab.kill(group);
+            self.wait(BRIEF_MS.start..LONG_MS.end).await;
         }
-        lab.wait_ready().await
+        Ok(())
+    }
+
+    async fn flap(&mut self, victims: &[usize], others: &[usize]) -> Result<(), Error> {
+        for _ in 0..FLAPS {
+            self.separate(victims, others)?;
+            self.wait(BRIEF_MS).await;
+            self.lab.heal()?;
+            self.wait(CALM_MS).await;
+        }
+        Ok(())
+    }
+
+    /// Adds a node and drains an old one. Any data node, also one of these two, is killed while chunks move.
+    async fn replace(&mut self, old: usize) -> Result<(), Error> {
+        self.lab.add_node().await?;
+        self.lab.wait_whole().await?;
+        self.lab.meridian(&format!("node drain {} --no-wait", self.lab.name(old))).await?;
+        self.wait(CALM_MS).await;
+        let victims = self.pick_victims(Nemesis::Kill).await?;
+        println!("{:6.1} s    and kill {}", seconds(self.clients.now_us()), self.lab.name(victims[0]));
+        self.lab.kill(&victims);
+        self.hold().await?;
+        self.lab.heal()?;
+        self.lab.remove(old).await
+    }
+
+    fn separate(&mut self, some: &[usize], others: &[usize]) -> Result<(), Error> {
+        self.lab.cut(some, others)?;
+        self.lab.cut(others, some)
+    }
+
+    async fn wait(&mut self, range_ms: Range<u64>) {
+        sleep(Duration::from_millis(self.random.random_range(range_ms))).await;
     }
 }

@@ -1,147 +1,194 @@
-//! The workload of appends. Each append writes a few rows to several chunks, by INSERT, by COPY, or by several INSERTs
-//! in a transaction. Every row contains the append's number. Readers count the rows of each append in one snapshot.
+//! The clients of a run. Each stays with one access node, makes one call at a time, and never repeats a write.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicUsize, Ordering};
+mod statements;
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
 use std::time::Duration;
 
-use bytes::Bytes;
-use futures::SinkExt;
-use tokio_postgres::Client;
+use futures::future::join_all;
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use tokio::time::{Instant, sleep, sleep_until, timeout};
 
 use crate::Error;
-use crate::history::{Event, History, OpId, Told, told_of};
-use crate::lab::connect;
+use crate::history::{ACCOUNTS, Call, Operation, Outcome, REGISTERS};
+use crate::lab::{Session, eventually};
+use crate::settings::{Settings, Workload};
+use statements::Attempt;
 
-/// Rows of an append. They are spread over several slots and two chunk intervals.
-const ROWS: i64 = 12;
-/// Timeout for one statement. After it, the outcome is unknown to the client.
-const STATEMENT_TIMEOUT: Duration = Duration::from_secs(30);
-const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+/// Clients of each workload, spread over the access nodes.
+const WRITERS: usize = 6;
+const READERS: usize = 3;
+/// Rows of most appends, each with a key of its own, so that they reach every slot. The others have one row.
+const APPEND_ROWS: i64 = 32;
+/// Most reads ask for this many of the latest appends, which keeps the history small.
+const RECENT_APPENDS: i64 = 100;
+/// The share of reads that ask for all appends or transfers.
+const FULL_READS: f64 = 0.03;
+/// Time after which a client gives up a call and its connection.
+const CALL_TIMEOUT: Duration = Duration::from_secs(20);
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+const MOVE_PAUSE: Duration = Duration::from_secs(1);
+/// Possible moves of the newest chunks, which take the appends.
+const MOVES: &str = "
+    SELECT chunk_schema || '.' || chunk_name, array_to_string(replica_nodes, ' '),
+           array_to_string(non_replica_nodes, ' ')
+    FROM timescaledb_experimental.chunk_replication_status WHERE hypertable_name = 'appends'
+    ORDER BY length(chunk_name) DESC, chunk_name DESC LIMIT 8";
 
-/// State that all clients of a run share.
-pub struct Appends {
-    pub history: History,
-    addresses: Vec<String>,
-    next_op: AtomicI64,
-    next_read: AtomicUsize,
-    stop: AtomicBool,
+pub struct Clients {
+    settings: Settings,
+    gateways: Vec<SocketAddr>,
+    started: Instant,
+    operations: RefCell<Vec<Operation>>,
+    /// The last id of each workload.
+    ids: [Cell<i64>; 4],
+    is_stopped: Cell<bool>,
 }
 
-impl Appends {
-    /// Creates the table.
-    pub async fn create(addresses: Vec<String>) -> Result<Arc<Self>, Error> {
-        let client = connect(&addresses[0]).await?;
-        client
-            .batch_execute("CREATE TABLE appends (time timestamptz NOT NULL, host text, op bigint, n integer)")
-            .await?;
-        client.simple_query("SELECT create_hypertable('appends', 'time', 'host', 8)").await?;
-        Ok(Arc::new(Self {
-            history: History::default(),
-            addresses,
-            next_op: AtomicI64::new(1),
-            next_read: AtomicUsize::new(0),
-            stop: AtomicBool::new(false),
-        }))
+impl Clients {
+    /// Creates the tables and starts the run's clock.
+    pub async fn create(settings: &Settings, gateways: Vec<SocketAddr>) -> Result<Self, Error> {
+        let session = Session::open(gateways[0]).await?;
+        for workload in settings.writing() {
+            for statement in statements::setup(workload, settings.copies) {
+                timeout(CALL_TIMEOUT, session.texts(&statement)).await??;
+            }
+        }
+        let (operations, ids, is_stopped) = Default::default();
+        Ok(Self { settings: settings.clone(), gateways, started: Instant::now(), operations, ids, is_stopped })
+    }
+
+    pub fn now_us(&self) -> u64 {
+        self.started.elapsed().as_micros() as u64
+    }
+
+    /// Runs all clients until they are stopped.
+    pub async fn run(&self) {
+        let mut clients = Vec::new();
+        for workload in self.settings.writing() {
+            clients.extend((0..WRITERS + READERS).map(|number| self.client(workload, number)));
+        }
+        if self.settings.workloads.contains(&Workload::Moves) {
+            clients.push(self.client(Workload::Moves, 0));
+        }
+        join_all(clients).await;
     }
 
     pub fn stop(&self) {
-        self.stop.store(true, Ordering::Relaxed);
+        self.is_stopped.set(true);
     }
 
-    /// Appends until the run is stopped. After a lost connection, the client uses the next access node.
-    pub async fn write(self: Arc<Self>, number: usize) {
-        let mut turn = number;
-        while !self.stop.load(Ordering::Relaxed) {
-            let address = &self.addresses[turn % self.addresses.len()];
-            turn += 1;
-            let Ok(client) = connect(address).await else {
-                tokio::time::sleep(RECONNECT_PAUSE).await;
-                continue;
-            };
-            while !self.stop.load(Ordering::Relaxed) && !client.is_closed() {
-                let op = self.next_op.fetch_add(1, Ordering::Relaxed);
-                self.history.record(Event::Invoked { op, rows: ROWS });
-                let append = tokio::time::timeout(STATEMENT_TIMEOUT, append(&client, op)).await;
-                let told = match append {
-                    Ok(Ok(())) => Told::Acknowledged,
-                    Ok(Err(error)) => told_of(error.code().map(|code| code.code()), &error.to_string()),
-                    Err(_) => Told::Unknown("no answer".to_owned()),
-                };
-                let lost = matches!(told, Told::Unknown(_));
-                self.history.record(Event::Ended { op, told });
-                if lost {
-                    break;
-                }
+    /// Waits until each workload has made a write that began after this call.
+    pub async fn wait_for_writes(&self) -> Result<(), Error> {
+        let since_us = self.now_us();
+        let ask = async || {
+            let operations = self.operations.borrow();
+            let recent = operations.iter().rev().take_while(|operation| operation.end_us >= since_us);
+            let has_written =
+                |workload| recent.clone().any(|write| write.start_us >= since_us && write.is_progress_of(workload));
+            let stuck = self.settings.writing().into_iter().find(|workload| !has_written(*workload));
+            stuck.map_or(Ok(()), |workload| Err(format!("{workload:?} makes none").into()))
+        };
+        eventually("writes", ask).await
+    }
+
+    /// Reads everything through every access node. These reads decide whether writes were lost.
+    pub async fn read_all(&self) -> Result<(), Error> {
+        let registers = (0..REGISTERS).map(|key| Call::Read { key });
+        let calls = registers.chain([Call::ReadAppends { from: 0 }, Call::Audit]);
+        for call in calls.filter(|call| self.settings.writing().contains(&call.workload())) {
+            for (gateway, address) in self.gateways.iter().enumerate() {
+                let read = async || Ok(self.perform(&Session::open(*address).await?, gateway, call.clone()).await?);
+                eventually("the last reads", read).await?;
             }
         }
-    }
-
-    /// Reads until the run is stopped.
-    pub async fn read(self: Arc<Self>, number: usize) {
-        let mut turn = number;
-        while !self.stop.load(Ordering::Relaxed) {
-            let address = &self.addresses[turn % self.addresses.len()];
-            turn += 1;
-            if let Ok(client) = connect(address).await {
-                self.read_until_lost(&client).await;
-            }
-            tokio::time::sleep(RECONNECT_PAUSE).await;
-        }
-    }
-
-    async fn read_until_lost(&self, client: &Client) {
-        while !self.stop.load(Ordering::Relaxed) {
-            if self.read_once(client).await.is_err() {
-                return;
-            }
-        }
-    }
-
-    /// Reads the whole table once. The last read of a run decides whether rows were lost.
-    pub async fn read_once(&self, client: &Client) -> Result<(), Error> {
-        let read = self.next_read.fetch_add(1, Ordering::Relaxed);
-        self.history.record(Event::ReadInvoked { read });
-        let query = client.query("SELECT op, count(*) FROM appends GROUP BY op", &[]);
-        let rows = tokio::time::timeout(STATEMENT_TIMEOUT, query).await??;
-        let rows: BTreeMap<OpId, i64> = rows.iter().map(|row| (row.get(0), row.get(1))).collect();
-        self.history.record(Event::ReadEnded { read, rows });
         Ok(())
     }
-}
 
-/// One append, in one of three ways.
-async fn append(client: &Client, op: OpId) -> Result<(), tokio_postgres::Error> {
-    match op % 3 {
-        0 => client.batch_execute(&insert(op, 0, ROWS)).await,
-        1 => {
-            let sink = client.copy_in("COPY appends FROM STDIN WITH (FORMAT csv)").await?;
-            futures::pin_mut!(sink);
-            let lines: String = (0..ROWS).map(|n| format!("{},host{n},{op},{n}\n", time(n))).collect();
-            sink.send(Bytes::from(lines)).await?;
-            sink.finish().await.map(|_| ())
-        }
-        _ => {
-            client.batch_execute("BEGIN").await?;
-            for (from, upto) in [(0, ROWS / 2), (ROWS / 2, ROWS)] {
-                if let Err(error) = client.batch_execute(&insert(op, from, upto)).await {
-                    // The client has got the error of its statement. The rollback may fail if the connection is lost.
-                    let _ = client.batch_execute("ROLLBACK").await;
-                    return Err(error);
-                }
+    pub fn into_operations(self) -> Vec<Operation> {
+        self.operations.into_inner()
+    }
+
+    async fn client(&self, workload: Workload, number: usize) {
+        let mut random = ChaCha8Rng::seed_from_u64(self.settings.seed);
+        random.set_stream((1 + workload as usize * (WRITERS + READERS) + number) as u64);
+        let gateway = number % self.gateways.len();
+        let pause = match workload {
+            Workload::Moves => MOVE_PAUSE,
+            _ => Duration::from_secs(WRITERS as u64) / self.settings.rate,
+        };
+        let mut session = None;
+        while !self.is_stopped.get() {
+            let Some(open) = &session else {
+                sleep(RECONNECT_PAUSE).await;
+                session = Session::open(self.gateways[gateway]).await.ok();
+                continue;
+            };
+            let next = Instant::now() + pause.mul_f64(random.random_range(0.5..1.5));
+            // After an error, the end of the connection rolls back an open transaction.
+            match self.pick(workload, number < WRITERS, open, &mut random).await {
+                Some(call) if self.perform(open, gateway, call.clone()).await.is_ok() => {}
+                _ => session = None,
             }
-            client.batch_execute("COMMIT").await
+            sleep_until(next).await;
         }
+    }
+
+    async fn pick(&self, workload: Workload, writes: bool, session: &Session, random: &mut ChaCha8Rng) -> Option<Call> {
+        let id = self.ids[workload as usize].get() + i64::from(writes);
+        self.ids[workload as usize].set(id);
+        Some(match workload {
+            Workload::Append if writes => {
+                Call::Append { id, rows: if random.random_bool(0.25) { 1 } else { APPEND_ROWS } }
+            }
+            Workload::Append if random.random_bool(FULL_READS) => Call::ReadAppends { from: 0 },
+            Workload::Append => Call::ReadAppends { from: (id - RECENT_APPENDS).max(0) },
+            Workload::Register if writes => Call::Write { key: random.random_range(0..REGISTERS), value: id },
+            Workload::Register => Call::Read { key: random.random_range(0..REGISTERS) },
+            Workload::Bank if writes => {
+                let from = random.random_range(0..ACCOUNTS);
+                let to = (from + random.random_range(1..ACCOUNTS)) % ACCOUNTS;
+                Call::Transfer { id, from, to, amount: random.random_range(1..100) }
+            }
+            Workload::Bank if random.random_bool(FULL_READS) => Call::Audit,
+            Workload::Bank => Call::ReadBalances,
+            Workload::Moves => pick_move(session, random).await?,
+        })
+    }
+
+    /// Makes a call and records it.
+    async fn perform(&self, session: &Session, gateway: usize, call: Call) -> Result<(), String> {
+        let mut attempt = Attempt { client: &session.client, may_have_committed: false };
+        let start_us = self.now_us();
+        let result = match timeout(CALL_TIMEOUT, attempt.run(&call)).await {
+            Ok(result) => result.map_err(|error| match error.as_db_error() {
+                Some(error) => format!("{}: {}", error.code().code(), error.message()),
+                None => format!("driver: {error}"),
+            }),
+            Err(_) => Err("timeout: no answer".to_owned()),
+        };
+        let error = result.as_ref().err().cloned();
+        let outcome = match result {
+            Ok(rows) => Outcome::Acknowledged(rows),
+            Err(error) if attempt.may_have_committed && !is_surely_not_applied(&error) => Outcome::Unknown(error),
+            Err(error) => Outcome::Failed(error),
+        };
+        self.operations.borrow_mut().push(Operation { gateway, start_us, end_us: self.now_us(), call, outcome });
+        error.map_or(Ok(()), Err)
     }
 }
 
-fn insert(op: OpId, from: i64, upto: i64) -> String {
-    let rows: Vec<String> = (from..upto).map(|n| format!("('{}', 'host{n}', {op}, {n})", time(n))).collect();
-    format!("INSERT INTO appends VALUES {}", rows.join(", "))
+async fn pick_move(session: &Session, random: &mut ChaCha8Rng) -> Option<Call> {
+    let chunks = timeout(CALL_TIMEOUT, session.texts(MOVES)).await.ok()?.ok()?;
+    let row = chunks.choose(random)?;
+    let mut one_of = |nodes: &str| Some((*nodes.split_whitespace().collect::<Vec<_>>().choose(random)?).to_owned());
+    Some(Call::Move { chunk: row[0].clone(), source: one_of(&row[1])?, target: one_of(&row[2])? })
 }
 
-/// Times in two different chunk intervals.
-fn time(n: i64) -> &'static str {
-    if n % 2 == 0 { "2024-01-03 00:00:00+00" } else { "2024-01-13 00:00:00+00" }
+/// The SQLSTATEs with this promise (R25), and that of a deadlock.
+fn is_surely_not_applied(error: &str) -> bool {
+    ["40001", "40P01", "53", "57P0"].iter().any(|code| error.starts_with(code))
 }

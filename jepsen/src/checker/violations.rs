@@ -1,0 +1,38 @@
+//! The findings of the checkers.
+
+use std::collections::BTreeMap;
+
+use crate::history::{Operation, seconds};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Anomaly {
+    /// A read lacks a write that was acknowledged, or shown to a reader, before the read began.
+    Lost,
+    Doubled,
+    /// A read shows a part of a transaction.
+    Torn,
+    /// A read shows a write that failed, or that nobody had sent.
+    Ghost,
+    /// No order of a register's operations agrees with real time.
+    NotLinearizable,
+    WrongBalance,
+    InternalError,
+}
+
+/// For each anomaly and subject, the end of the first operation that showed it.
+#[derive(Debug, Default)]
+pub struct Violations(BTreeMap<(Anomaly, String), u64>);
+
+impl Violations {
+    pub fn add(&mut self, anomaly: Anomaly, subject: String, witness: &Operation) {
+        self.0.entry((anomaly, subject)).or_insert(witness.end_us);
+    }
+
+    pub fn count(&self, anomaly: Anomaly) -> usize {
+        self.0.keys().filter(|(found, _)| *found == anomaly).count()
+    }
+
+    pub fn lines(&self) -> impl Iterator<Item = String> {
+        self.0.iter().map(|((anomaly, subject), at_us)| format!("{anomaly:?}: {subject}, at {:.3} s", seconds(*at_us)))
+    }
+}

@@ -1,0 +1,97 @@
+//! A TCP proxy in front of each node's cluster port, for machines that allow no namespaces. A cut link holds its bytes
+//! back until it is healed, as TCP would over a network that drops packets.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::net::{Ipv4Addr, SocketAddr};
+use std::path::Path;
+
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::tcp::{ReadHalf, WriteHalf};
+use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::watch;
+use tokio::task::JoinSet;
+
+const BUFFER_BYTES: usize = 64 << 10;
+
+#[derive(Default)]
+pub struct Proxies {
+    links: watch::Sender<Links>,
+    listeners: JoinSet<()>,
+}
+
+#[derive(Default)]
+struct Links {
+    /// Pairs of sender and receiver.
+    cut: BTreeSet<(usize, usize)>,
+    process_ids: BTreeMap<usize, u32>,
+}
+
+impl Proxies {
+    /// Starts the proxy for the next host, and returns its address. The host has the same IP address.
+    pub async fn add_host(&mut self, port: u16) -> io::Result<SocketAddr> {
+        let (host, links) = (self.listeners.len(), self.links.subscribe());
+        // Each host has a loopback address of its own, so nobody takes its ports while it is down.
+        let block = 0x100 + std::process::id() % 0xf000;
+        let ip = Ipv4Addr::from_bits(Ipv4Addr::LOCALHOST.to_bits() + (block << 8) + host as u32);
+        let listener = TcpListener::bind((ip, 0)).await?;
+        let address = listener.local_addr()?;
+        self.listeners.spawn(async move {
+            while let Ok((caller, _)) = listener.accept().await {
+                tokio::spawn(relay(caller, host, (ip, port).into(), links.clone()));
+            }
+        });
+        Ok(address)
+    }
+
+    pub fn set_process_id(&self, host: usize, id: u32) {
+        self.links.send_modify(|links| links.process_ids.extend([(host, id)]));
+    }
+
+    pub fn set_link(&self, sender: usize, receiver: usize, is_cut: bool) {
+        let link = (sender, receiver);
+        self.links.send_if_modified(|links| if is_cut { links.cut.insert(link) } else { links.cut.remove(&link) });
+    }
+}
+
+async fn relay(mut caller: TcpStream, host: usize, to: SocketAddr, links: watch::Receiver<Links>) -> io::Result<()> {
+    let mut node = TcpStream::connect(to).await?;
+    let ports = (caller.peer_addr()?.port(), caller.local_addr()?.port());
+    // A caller that is no node, such as the command line, counts as the host itself and is never cut off.
+    let other = calling_host(ports, &links.borrow().process_ids).unwrap_or(host);
+    caller.set_nodelay(true)?;
+    node.set_nodelay(true)?;
+    let ((from_caller, to_caller), (from_node, to_node)) = (caller.split(), node.split());
+    let inward = forward(from_caller, to_node, (other, host), links.clone());
+    tokio::try_join!(inward, forward(from_node, to_caller, (host, other), links)).map(drop)
+}
+
+async fn forward(
+    mut from: ReadHalf<'_>,
+    mut to: WriteHalf<'_>,
+    link: (usize, usize),
+    mut links: watch::Receiver<Links>,
+) -> io::Result<()> {
+    let mut buffer = vec![0; BUFFER_BYTES];
+    loop {
+        let read = from.read(&mut buffer).await;
+        links.wait_for(|links| !links.cut.contains(&link)).await.map_err(io::Error::other)?;
+        match read? {
+            0 => return to.shutdown().await,
+            length => to.write_all(&buffer[..length]).await?,
+        }
+    }
+}
+
+/// Finds the node whose process has the socket with these ports. On loopback, all callers have the same IP address.
+fn calling_host((local, remote): (u16, u16), process_ids: &BTreeMap<usize, u32>) -> Option<usize> {
+    let (local, remote) = (format!(":{local:04X}"), format!(":{remote:04X}"));
+    let sockets = std::fs::read_to_string("/proc/self/net/tcp").ok()?;
+    let mut rows = sockets.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
+    let socket = format!("socket:[{}]", rows.find(|row| row[1].ends_with(&local) && row[2].ends_with(&remote))?[9]);
+    let has_socket = |id: u32| {
+        let mut files = std::fs::read_dir(format!("/proc/{id}/fd")).into_iter().flatten().flatten();
+        files.any(|file| file.path().read_link().is_ok_and(|target| target == Path::new(&socket)))
+    };
+    process_ids.iter().find(|(_, id)| has_socket(**id)).map(|(host, _)| *host)
+}

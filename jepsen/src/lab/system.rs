@@ -1,0 +1,121 @@
+//! Namespaces, mounts and child processes. All of them belong to this process, so the kernel removes them when it
+//! ends, in whatever way. The machine's own network and mounts are never changed.
+
+use std::ffi::OsStr;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Command, Stdio};
+
+use crate::Error;
+
+/// Size of a disk that can be filled. It takes this much memory while it is full.
+const DISK_MEBIBYTES: usize = 256;
+
+/// Proof that this process has a private mount namespace, and may create further namespaces.
+#[derive(Clone, Copy)]
+pub struct Isolation(());
+
+impl Isolation {
+    /// Must be called before the first thread is started. `None` where namespaces are forbidden.
+    pub fn enter() -> Option<Self> {
+        if unshare(libc::CLONE_NEWNS).is_err() {
+            // A user namespace cannot be left, so a child tries first whether it is of any use.
+            execute(program("unshare").args(["--map-root-user", "--mount", "true"])).ok()?;
+            become_root().ok()?;
+        }
+        execute(program("mount").args(["--make-rprivate", "/"])).ok().map(|()| Self(()))
+    }
+}
+
+/// A small file system in memory.
+pub struct Disk(PathBuf);
+
+impl Disk {
+    pub fn mount(_: Isolation, folder: PathBuf) -> Result<Self, Error> {
+        let size = format!("size={DISK_MEBIBYTES}m");
+        execute(program("mount").args(["--no-mtab", "-t", "tmpfs", "-o", &size, "none"]).arg(&folder))?;
+        Ok(Self(folder))
+    }
+
+    pub fn fill(&self) -> io::Result<()> {
+        let (mut filler, mebibyte) = (File::create(self.0.join("filler"))?, vec![0; 1 << 20]);
+        match (0..DISK_MEBIBYTES).try_for_each(|_| filler.write_all(&mebibyte)) {
+            Err(error) if error.kind() == io::ErrorKind::StorageFull => Ok(()),
+            result => result,
+        }
+    }
+
+    pub fn free(&self) -> io::Result<()> {
+        File::create(self.0.join("filler")).map(drop)
+    }
+}
+
+impl Drop for Disk {
+    fn drop(&mut self) {
+        // After an error, the mount still ends with this process.
+        let _ = execute(program("umount").args(["--no-mtab", "--lazy"]).arg(&self.0));
+    }
+}
+
+/// A child process that is killed when this is dropped.
+pub struct Child(pub std::process::Child);
+
+impl Child {
+    pub fn signal(&mut self, signal: libc::c_int) {
+        if let Ok(None) = self.0.try_wait() {
+            // SAFETY: touches no memory. The child is not waited for yet, so the id is still its own.
+            unsafe { libc::kill(self.0.id().cast_signed(), signal) };
+        }
+    }
+}
+
+impl Drop for Child {
+    fn drop(&mut self) {
+        self.signal(libc::SIGKILL);
+        // An error means that the child was waited for already.
+        let _ = self.0.wait();
+    }
+}
+
+/// A command that dies with the calling thread, and sees neither Ctrl-C nor the user's configuration.
+pub fn program(name: impl AsRef<OsStr>) -> Command {
+    let mut command = Command::new(name);
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("MERIDIAN_")) {
+        command.env_remove(name);
+    }
+    command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()));
+    command.stdin(Stdio::null()).process_group(0);
+    // SAFETY: one system call between fork and exec.
+    unsafe { command.pre_exec(|| checked(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))) };
+    command
+}
+
+/// Runs a short command to its end.
+pub fn execute(command: &mut Command) -> Result<(), Error> {
+    let output = command.output()?;
+    if output.status.success() {
+        return Ok(());
+    }
+    Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim()).into())
+}
+
+pub fn unshare(flags: libc::c_int) -> io::Result<()> {
+    // SAFETY: touches no memory.
+    checked(unsafe { libc::unshare(flags) })
+}
+
+/// Enters a user namespace in which the calling user is root.
+fn become_root() -> io::Result<()> {
+    // SAFETY: reads two numbers of this process.
+    let (user, group) = unsafe { (libc::geteuid(), libc::getegid()) };
+    unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNS)?;
+    std::fs::write("/proc/self/setgroups", "deny")?;
+    std::fs::write("/proc/self/uid_map", format!("0 {user} 1"))?;
+    std::fs::write("/proc/self/gid_map", format!("0 {group} 1"))
+}
+
+fn checked(code: libc::c_int) -> io::Result<()> {
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
+}

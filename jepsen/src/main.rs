@@ -1,0 +1,113 @@
+//! Runs real processes under faults, and checks what their clients saw. docs/faults.md is the manual.
+//!
+//! A `run` starts a `lab`, in which the clients of a `workload` record a `history` while a `nemesis` causes faults.
+//! The `checker` then tells whether the history keeps the promises, and `report` and `plot` show it.
+//!
+//! Modules in order; each uses only those before it.
+
+mod settings;
+mod history;
+mod checker;
+mod lab;
+mod workload;
+mod nemesis;
+mod plot;
+mod report;
+mod run;
+
+use std::path::{Path, PathBuf};
+use std::process::ExitCode;
+
+use clap::{Args, Parser};
+
+use history::History;
+use lab::Isolation;
+use report::Report;
+use settings::{Nemesis, Settings};
+
+/// A failure of the lab or the cluster that ends a run.
+type Error = Box<dyn std::error::Error + Send + Sync>;
+
+/// Fault runs of Meridian: 3 access nodes and 5 data nodes as real processes on this machine
+#[derive(Parser)]
+#[command(after_help = "\
+Exit codes: 0 valid, 1 a promise is broken or too little happened, 2 the run could not be made.
+
+Example: jepsen run --workload append --nemesis partition,kill --minutes 5 --seed 7")]
+enum Command {
+    /// Run workloads under faults, check the history and write a report
+    Run(RunArgs),
+    /// Make one run for each nemesis and one with all of them, and print a table
+    Table(RunArgs),
+    /// Check the history in a run's folder again
+    Check { folder: PathBuf },
+}
+
+#[derive(Args)]
+struct RunArgs {
+    #[command(flatten)]
+    settings: Settings,
+    /// The binary under test [default: `meridian` beside this program]
+    #[arg(long, env = "MERIDIAN_BIN", value_name = "FILE")]
+    binary: Option<PathBuf>,
+    /// Where each run gets a folder for its report, its history and the nodes' logs
+    #[arg(long, value_name = "FOLDER", default_value = "target/jepsen")]
+    out: PathBuf,
+}
+
+fn main() -> ExitCode {
+    let is_valid = match Command::parse() {
+        Command::Run(args) => args.run(args.settings.clone(), Isolation::enter()).map(|report| report.is_valid()),
+        Command::Table(args) => table(&args),
+        Command::Check { folder } => check(&folder),
+    };
+    match is_valid {
+        Ok(is_valid) => ExitCode::from(u8::from(!is_valid)),
+        Err(error) => {
+            eprintln!("jepsen: {}", describe(&error));
+            ExitCode::from(2)
+        }
+    }
+}
+
+fn table(args: &RunArgs) -> Result<bool, Error> {
+    let (isolation, all) = (Isolation::enter(), &args.settings.nemeses);
+    let alone = all.iter().map(|nemesis| vec![*nemesis]);
+    let runs: Vec<Vec<Nemesis>> = alone.chain((all.len() > 1).then(|| all.clone())).collect();
+    let mut reports = Vec::new();
+    for nemeses in runs {
+        reports.push(args.run(Settings { nemeses, ..args.settings.clone() }, isolation)?);
+        std::fs::write(args.out.join("table.md"), report::table(&reports))?;
+    }
+    print!("{}", report::table(&reports));
+    Ok(reports.iter().all(Report::is_valid))
+}
+
+fn check(folder: &Path) -> Result<bool, Error> {
+    let report = Report::new(History::read(folder)?);
+    print!("{report}");
+    Ok(report.is_valid())
+}
+
+impl RunArgs {
+    fn run(&self, settings: Settings, isolation: Option<Isolation>) -> Result<Report, Error> {
+        let binary = self.binary.clone().unwrap_or(std::env::current_exe()?.with_file_name("meridian"));
+        if !binary.is_file() {
+            return Err(format!("{} is missing; run `cargo build --release` or use --binary", binary.display()).into());
+        }
+        let seconds = std::time::UNIX_EPOCH.elapsed()?.as_secs();
+        let folder = self.out.join(format!("{seconds}-{}", settings::names(&settings.nemeses)));
+        let history = run::run(settings, isolation, &binary.canonicalize()?, &folder)?;
+        history.write(&folder)?;
+        std::fs::write(folder.join("latency.svg"), plot::latencies(&history))?;
+        let report = Report::new(history);
+        std::fs::write(folder.join("report.md"), format!("{report}\n![Latencies and faults](latency.svg)\n"))?;
+        println!("\n{report}\nReport, plot, history and logs: {}\n", folder.display());
+        Ok(report)
+    }
+}
+
+/// An error with its cause, in which the SQL driver keeps the server's message.
+fn describe(error: &Error) -> String {
+    error.source().map_or_else(|| error.to_string(), |cause| format!("{error}: {cause}"))
+}

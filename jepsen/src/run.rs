@@ -1,0 +1,56 @@
+//! One run, from the start of its cluster to its history.
+
+use std::path::Path;
+
+use tokio::signal::unix::{SignalKind, signal};
+
+use crate::history::History;
+use crate::lab::{Bridge, Isolation, Lab};
+use crate::settings::{Nemesis, Settings};
+use crate::workload::Clients;
+use crate::{Error, describe, nemesis};
+
+pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, logs: &Path) -> Result<History, Error> {
+    if settings.copies == 1 && settings.nemeses.contains(&Nemesis::Wipe) {
+        return Err("one copy cannot survive a wipe; choose others with --nemesis".into());
+    }
+    if isolation.is_none() && settings.nemeses.contains(&Nemesis::FullDisk) {
+        return Err("full-disk needs root or user namespaces; choose others with --nemesis".into());
+    }
+    let bridged = isolation.filter(|isolation| !settings.proxy && Bridge::is_available(*isolation));
+    let bridge = bridged.map(Bridge::create).transpose()?;
+    settings.proxy = bridge.is_none();
+    std::fs::create_dir_all(logs).map_err(|error| format!("could not create {}: {error}", logs.display()))?;
+    println!("{}", settings.command());
+    // One thread: a network namespace belongs to a thread, and the nodes die with the thread that started them.
+    tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
+        let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+        let recorded = async {
+            let lab = Lab::start(&settings, isolation, bridge, binary, logs).await;
+            record(&settings, lab.map_err(|error| format!("{error}; logs are in {}", logs.display()))?).await
+        };
+        tokio::select! {
+            history = recorded => history,
+            _ = interrupt.recv() => Err("interrupted".into()),
+            _ = terminate.recv() => Err("terminated".into()),
+        }
+    })
+}
+
+async fn record(settings: &Settings, mut lab: Lab) -> Result<History, Error> {
+    let clients = Clients::create(settings, lab.gateways()).await?;
+    let start_unix_us = std::time::UNIX_EPOCH.elapsed()?.as_micros() as u64;
+    let mut faults = Vec::new();
+    let strike = async {
+        let struck = nemesis::run(settings, &mut lab, &clients, &mut faults).await;
+        clients.stop();
+        (struck, clients.now_us())
+    };
+    let ((struck, end_us), ()) = tokio::join!(strike, clients.run());
+    // A node that has crashed is started again, since its rows are still to be checked.
+    let results = [struck, lab.heal(), clients.read_all().await];
+    let errors = results.iter().filter_map(|result| result.as_ref().err()).map(describe);
+    let incidents = errors.chain(lab.panics()).collect();
+    let operations = clients.into_operations();
+    Ok(History { settings: settings.clone(), start_unix_us, operations, faults, end_us, incidents })
+}

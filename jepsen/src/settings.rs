@@ -1,0 +1,106 @@
+//! The choices that make a run.
+
+use clap::{Args, ValueEnum, value_parser};
+use serde::{Deserialize, Serialize};
+
+#[derive(Clone, Debug, Args, Serialize, Deserialize)]
+pub struct Settings {
+    /// Workloads that run side by side, separated by commas
+    #[arg(long = "workload", value_enum, value_delimiter = ',', default_values_t = Workload::value_variants().to_vec())]
+    pub workloads: Vec<Workload>,
+    /// Faults that take turns, separated by commas
+    #[arg(long = "nemesis", value_enum, value_delimiter = ',', default_values_t = Nemesis::value_variants().to_vec())]
+    pub nemeses: Vec<Nemesis>,
+    /// Time after which no further fault begins, once each nemesis has had a turn
+    #[arg(long, default_value_t = 1.0, value_parser = parse_minutes)]
+    pub minutes: f64,
+    /// Decides the faults, their victims and the clients' requests
+    #[arg(long, default_value_t = 1)]
+    pub seed: u64,
+    /// Most writes a second of each workload; half as many reads come on top
+    #[arg(long, default_value_t = 40, value_parser = value_parser!(u32).range(1..))]
+    pub rate: u32,
+    /// Copies of each chunk
+    #[arg(long, default_value_t = 2, value_parser = value_parser!(u8).range(1..=3))]
+    pub copies: u8,
+    /// Connect the nodes through TCP proxies even where network namespaces are allowed
+    #[arg(long)]
+    pub proxy: bool,
+    /// A configuration key for all nodes, such as log.filter=debug; may be repeated
+    #[arg(long, value_name = "KEY=VALUE")]
+    pub set: Vec<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+pub enum Workload {
+    /// Batches of unique rows by INSERT, COPY and transactions
+    Append,
+    /// Updates, upserts and reads of single rows
+    Register,
+    /// Transfers between accounts on different nodes
+    Bank,
+    /// Appends, while their chunks are moved
+    Moves,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+pub enum Nemesis {
+    /// Kill a data node
+    Kill,
+    /// Kill the leader of the meta group
+    KillLeader,
+    /// Kill a data node, and a second one before the first is back
+    KillTwo,
+    /// Kill all processes at once
+    KillAll,
+    /// Stop a process and let it go on
+    Pause,
+    /// Cut a data node, the leader, or both off from the rest
+    Partition,
+    /// Drop all that a node sends, or all that it receives
+    OneWay,
+    /// Cut a node off and connect it again, several times
+    Flap,
+    /// Cut a data node off from the other data nodes only
+    Peers,
+    /// Kill a data node and start it with an empty folder
+    Wipe,
+    /// Fill a data node's disk
+    FullDisk,
+    /// Add a data node and drain another, while one is killed
+    AddDrain,
+}
+
+impl Settings {
+    /// The workloads that write rows.
+    pub fn writing(&self) -> Vec<Workload> {
+        let has = |workload: &Workload| self.workloads.contains(workload);
+        let runs = |workload: &Workload| has(workload) || (*workload == Workload::Append && has(&Workload::Moves));
+        [Workload::Append, Workload::Register, Workload::Bank].into_iter().filter(runs).collect()
+    }
+
+    /// The command that repeats the run.
+    pub fn command(&self) -> String {
+        let Self { workloads, nemeses, minutes, seed, rate, copies, proxy, set } = self;
+        let lists = [("workload", names(workloads)), ("nemesis", names(nemeses))];
+        let mut words = vec!["jepsen run".to_owned()];
+        words.extend(lists.iter().filter(|(_, list)| list != "all").map(|(flag, list)| format!("--{flag} {list}")));
+        words.push(format!("--minutes {minutes} --seed {seed} --rate {rate} --copies {copies}"));
+        words.extend(proxy.then(|| "--proxy".to_owned()));
+        words.extend(set.iter().map(|pair| format!("--set {pair}")));
+        words.join(" ")
+    }
+}
+
+/// Values as the command line spells them, or `all`.
+pub fn names<T: ValueEnum + PartialEq>(values: &[T]) -> String {
+    if values == T::value_variants() {
+        return "all".to_owned();
+    }
+    let names = values.iter().filter_map(T::to_possible_value).map(|value| value.get_name().to_owned());
+    names.collect::<Vec<_>>().join(",")
+}
+
+fn parse_minutes(text: &str) -> Result<f64, &'static str> {
+    text.parse().ok().filter(|minutes| (0.0..=1440.0).contains(minutes)).ok_or("wants a number from 0 to 1440")
+}

@@ -1,0 +1,135 @@
+//! The tables of the workloads, and the SQL of each call.
+
+use std::ops::Range;
+
+use bytes::Bytes;
+use futures::SinkExt;
+use tokio_postgres::{Client, Error};
+
+use crate::history::{ACCOUNTS, Call, OPENING_BALANCE, REGISTERS, Rows};
+use crate::settings::Workload;
+
+/// Slots of each hypertable: one for each data node to lead.
+const SLOTS: u32 = 5;
+/// Appends that share a chunk interval. Later ones create new chunks, also during faults.
+const APPENDS_PER_INTERVAL: i64 = 300;
+const TIME: &str = "'2000-01-01 00:00:00+00'";
+
+/// The statements that create and fill a workload's tables.
+pub fn setup(workload: Workload, copies: u8) -> Vec<String> {
+    let hypertable = |name: &str, columns: &str, row_count: i64, value: i64| {
+        let mut statements = vec![
+            format!("CREATE TABLE {name} (time timestamptz NOT NULL, key bigint NOT NULL, {columns})"),
+            format!("SELECT create_hypertable('{name}', 'time', 'key', {SLOTS}, replication_factor => {copies})"),
+        ];
+        let rows: Vec<_> = (0..row_count).map(|key| format!("({TIME}, {key}, {value})")).collect();
+        statements.extend((row_count > 0).then(|| format!("INSERT INTO {name} VALUES {}", rows.join(", "))));
+        statements
+    };
+    match workload {
+        Workload::Append => hypertable("appends", "id bigint, mark bigint, padding text", 0, 0),
+        Workload::Register => hypertable("registers", "value bigint, PRIMARY KEY (key, time)", REGISTERS, 0),
+        Workload::Bank => {
+            let accounts = hypertable("accounts", "balance bigint", ACCOUNTS, OPENING_BALANCE);
+            [accounts, hypertable("transfers", "amount bigint", 0, 0)].concat()
+        }
+        Workload::Moves => Vec::new(),
+    }
+}
+
+/// One call on a connection.
+pub struct Attempt<'a> {
+    pub client: &'a Client,
+    /// Whether a statement that commits was sent. Before that, every error means that nothing was applied.
+    pub may_have_committed: bool,
+}
+
+impl Attempt<'_> {
+    pub async fn run(&mut self, call: &Call) -> Result<Rows, Error> {
+        const BALANCES: &str = "SELECT key, balance FROM accounts";
+        match *call {
+            Call::Append { id, rows } => self.append(id, rows).await,
+            Call::ReadAppends { from } => {
+                let recent = format!("time >= '{}' AND id >= {from}", time(from));
+                self.read(&format!("SELECT id, count(*), sum(mark)::bigint FROM appends WHERE {recent} GROUP BY id"))
+                    .await
+            }
+            Call::Write { key, value } if value % 2 == 0 => {
+                self.commit(&format!("UPDATE registers SET value = {value} WHERE key = {key}")).await
+            }
+            Call::Write { key, value } => {
+                let insert = format!("INSERT INTO registers VALUES ({TIME}, {key}, {value})");
+                self.commit(&format!("{insert} ON CONFLICT (key, time) DO UPDATE SET value = excluded.value")).await
+            }
+            Call::Read { key } => self.read(&format!("SELECT value FROM registers WHERE key = {key}")).await,
+            Call::Transfer { id, from, to, amount } => self.transfer(id, from, to, amount).await,
+            Call::ReadBalances => self.read(BALANCES).await,
+            Call::Audit => self.read(&format!("{BALANCES} UNION ALL SELECT -key, amount FROM transfers")).await,
+            Call::Move { ref chunk, ref source, ref target } => {
+                self.commit(&format!("CALL timescaledb_experimental.move_chunk('{chunk}', '{source}', '{target}')"))
+                    .await
+            }
+        }
+    }
+
+    /// Appends by INSERT, by COPY, or by two INSERTs in a transaction.
+    async fn append(&mut self, id: i64, rows: i64) -> Result<Rows, Error> {
+        let insert = |numbers| format!("INSERT INTO appends VALUES ({})", append_rows(id, numbers).join("), ("));
+        match id % 3 {
+            1 => {
+                let sink = self.client.copy_in("COPY appends FROM STDIN WITH (FORMAT csv, QUOTE '''')").await?;
+                let mut sink = std::pin::pin!(sink);
+                sink.send(Bytes::from(append_rows(id, 0..rows).join("\n"))).await?;
+                self.may_have_committed = true;
+                sink.finish().await.map(|_| Rows::new())
+            }
+            2 if rows > 1 => {
+                for statement in ["BEGIN", &insert(0..rows / 2), &insert(rows / 2..rows)] {
+                    self.client.batch_execute(statement).await?;
+                }
+                self.commit("COMMIT").await
+            }
+            _ => self.commit(&insert(0..rows)).await,
+        }
+    }
+
+    /// Odd transfers compute the balances in the client, so only snapshot isolation prevents lost updates.
+    async fn transfer(&mut self, id: i64, from: i64, to: i64, amount: i64) -> Result<Rows, Error> {
+        let reads_first = id % 2 == 1;
+        self.client.batch_execute(if reads_first { "BEGIN ISOLATION LEVEL REPEATABLE READ" } else { "BEGIN" }).await?;
+        // Accounts are locked in order, since a deadlock would count as a second without writes.
+        let mut changes = [(from, -amount), (to, amount)];
+        changes.sort_unstable();
+        for (key, change) in changes {
+            let mut balance = "balance".to_owned();
+            if reads_first {
+                let row = self.client.query_one("SELECT balance FROM accounts WHERE key = $1", &[&key]).await?;
+                balance = row.try_get::<_, i64>(0)?.to_string();
+            }
+            let update = format!("UPDATE accounts SET balance = {balance} + {change} WHERE key = {key}");
+            self.client.batch_execute(&update).await?;
+        }
+        self.client.batch_execute(&format!("INSERT INTO transfers VALUES ({TIME}, {id}, {amount})")).await?;
+        self.commit("COMMIT").await
+    }
+
+    async fn commit(&mut self, statement: &str) -> Result<Rows, Error> {
+        self.may_have_committed = true;
+        self.client.batch_execute(statement).await.map(|()| Rows::new())
+    }
+
+    async fn read(&self, query: &str) -> Result<Rows, Error> {
+        let rows = self.client.query_typed(query, &[]).await?;
+        rows.iter().map(|row| (0..row.len()).map(|column| row.try_get(column)).collect()).collect()
+    }
+}
+
+/// Rows in a form that both VALUES and CSV take. The padding fills memtables and logs.
+fn append_rows(id: i64, numbers: Range<i64>) -> Vec<String> {
+    let row = |number: i64| format!("'{}',{},{id},{},'{id}{number:x>250}'", time(id), id % 8 + number, 1_i64 << number);
+    numbers.map(row).collect()
+}
+
+fn time(id: i64) -> String {
+    format!("{}-01-01 00:00:00+00", 2000 + id / APPENDS_PER_INTERVAL)
+}
