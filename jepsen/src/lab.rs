@@ -232,6 +232,9 @@ impl Lab {
             return Err("an access node does not vote".into());
         }
         let copies = self.settings.copies;
+        if copies == 1 {
+            return Ok(());
+        }
         let query = format!("SELECT * FROM meridian_information.placement WHERE live_copies < {copies}");
         let lacking = Session::open(self.gateways()[0]).await?.texts(&query).await?;
         let Some(first) = lacking.first() else { return Ok(()) };

@@ -137,10 +137,10 @@ impl<'a> Catalog<'a> {
             plan.jobs.push(Step::optional(format!("ALTER MATERIALIZED VIEW {name} SET (timescaledb.compress = true)")));
         }
         for row in self.query(include_str!("plan/jobs.sql")).await? {
-            let statement: String = row.get(0);
+            let (statement, addition): (String, &str) = (row.get("statement"), row.get("addition"));
             // A policy cannot be added in the paused state, and one run of a retention policy would drop rows.
             if row.get("is_paused_policy") {
-                plan.notes.push(format!("a paused policy is not copied: {statement}"));
+                plan.notes.push(format!("a paused policy is not copied: {addition}"));
             } else {
                 plan.jobs.push(Step::optional(statement));
             }

@@ -37,8 +37,11 @@ additions AS (
                   'check_config => ' || quote_literal(quote_ident(check_schema) || '.' || quote_ident(check_name))))
     FROM jobs WHERE proc_schema IN (SELECT nspname FROM schemas)
 )
-SELECT format('SELECT alter_job(job, max_runtime => INTERVAL %L, max_retries => %s, retry_period => INTERVAL %L, '
-              'if_exists => true) FROM %s job', max_runtime, max_retries, retry_period, addition),
+SELECT format(E'SELECT %s;\n'
+              'SELECT alter_job(job, max_runtime => INTERVAL %L, max_retries => %s, retry_period => INTERVAL %L) '
+              'FROM (SELECT max(job_id) AS job FROM timescaledb_information.jobs WHERE proc_name = %L) added',
+              addition, max_runtime, max_retries, retry_period, proc_name) AS statement,
+       addition,
        is_policy AND NOT scheduled AS is_paused_policy
 FROM jobs JOIN additions USING (job_id)
 ORDER BY job_id
