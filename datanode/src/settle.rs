@@ -50,7 +50,8 @@ impl Inner {
         self.unlock_silent(now);
         let is_due = |stage: &OpenStage| {
             let since = *first_seen.entry((stage.chunk, stage.transaction)).or_insert(now);
-            stage.is_old || self.renewals.is_silent(stage.transaction, since, now)
+            let may_lack_holder = stage.is_old && stage.holder != stage.chunk;
+            may_lack_holder || self.renewals.is_silent(stage.transaction, since, now)
         };
         let due: Vec<OpenStage> = stages.into_iter().filter(is_due).collect();
         let settled = stream::iter(due).for_each_concurrent(AT_ONCE, |stage| async move {
@@ -78,8 +79,7 @@ impl Inner {
     async fn settle_stage(&self, stage: OpenStage) -> Result<(), Refusal> {
         let OpenStage { chunk, transaction, holder, is_old } = stage;
         if holder == chunk {
-            // A stage of an older release is not aborted at its holder. Only stages whose holder is gone are urgent.
-            return if is_old { Ok(()) } else { self.abort_here(chunk, transaction).await };
+            return self.abort_here(chunk, transaction).await;
         }
         let commit = match self.ask_holder(transaction, holder, Ts(0)).await? {
             Heard::Outcome(Outcome::Committed { commit, .. }) => Some(commit),

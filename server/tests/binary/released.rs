@@ -12,14 +12,19 @@ fn releases() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/released")
 }
 
-/// A node that runs on a copy of the archive's folder `data`.
-fn open(archive: &Path) -> (TempDir, Node) {
+fn unpack(archive: &Path) -> TempDir {
     let folder = tempfile::tempdir().unwrap();
     let plain = folder.path().join("data.tar");
     zstd::stream::copy_decode(File::open(archive).unwrap(), File::create(&plain).unwrap()).unwrap();
     let mut tar = Command::new("tar");
     tar.arg("-xf").arg(plain).arg("-C").arg(folder.path());
     assert_eq!(run(tar).code, Some(0));
+    folder
+}
+
+/// A node that runs on a copy of the archive's folder `data`.
+fn open(archive: &Path) -> (TempDir, Node) {
+    let folder = unpack(archive);
     let (name, data) = (String::new(), folder.path().join("data"));
     let flags = vec!["--shards".to_owned(), "2".to_owned()];
     let mut node = Node::new(NodeSpec { role: "all", name, folder: data, join: Vec::new(), flags });
@@ -47,4 +52,33 @@ async fn every_release_answers_as_it_did_also_after_a_write_and_a_crash() {
         node.wait_ready();
         assert_eq!(read(&node, &release.join("read.sql")), expected);
     }
+}
+
+/// `orphans.md` beside the archive has the statements and crashes that left its tables unreadable.
+#[tokio::test]
+async fn tables_that_a_drop_left_unreadable_are_repaired() {
+    let folder = unpack(&releases().join("1e91638/orphans.tar.zst"));
+    let start = |role, name: &str, join: &[String]| {
+        let flags = ["--shards", "1", "--set", "data.wal_file=4MiB"].map(str::to_owned).to_vec();
+        let (name, folder) = (name.to_owned(), folder.path().join(name));
+        let mut node = Node::new(NodeSpec { role, name, folder, join: join.to_vec(), flags });
+        node.run();
+        node
+    };
+    let mut access = start("access", "an1", &[]);
+    let join = [access.cluster_address()];
+    // The participant restarts before it can ask the node that decided.
+    let mut participant = start("data", "dn2", &join);
+    participant.wait_ready();
+    assert_eq!(participant.stop(), Some(0));
+    participant.run();
+    let mut holder = start("data", "dn1", &join);
+    [&mut access, &mut participant, &mut holder].into_iter().for_each(Node::wait_ready);
+
+    let sql = access.connect().await;
+    sql.wait_for("SELECT v FROM committed ORDER BY v", &["1", "2"]).await;
+    sql.wait_for("SELECT v FROM abandoned", &["1"]).await;
+    assert_eq!(sql.rows("SELECT v FROM undecided_abandoned ORDER BY v").await, ["2", "3"]);
+    let log = participant.log();
+    assert!(log.lines().any(|line| line.contains("undecided_abandoned") && line.contains("rows=2")), "{log}");
 }

@@ -12,7 +12,7 @@ use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
 use super::chunk::Chunk;
 use super::options::ChunkSpec;
 use super::recovery::Past;
-use super::{ScanStream, Shard};
+use super::{Inner, ScanStream, Shard};
 use crate::disk::Disk;
 use crate::leaf::Want;
 use crate::replica::{Decision, Role, Verdict};
@@ -47,6 +47,15 @@ impl Stages {
             old.extend(chunk.state.borrow().replica.stages().map(|(transaction, _)| (chunk.id, transaction)));
         }
         Self { chunks: RefCell::default(), old, past_outcomes: past.outcomes }
+    }
+}
+
+impl<D: Disk> Inner<D> {
+    /// Whether a stage of an older release is still undecided.
+    pub fn has_old_stages(&self) -> bool {
+        self.stages.old.iter().any(|(id, transaction)| {
+            self.chunk(*id).is_ok_and(|chunk| chunk.state.borrow().replica.state().stages.contains_key(transaction))
+        })
     }
 }
 

@@ -404,6 +404,10 @@ impl<D: Disk> Inner<D> {
     /// Releases log files whose records are all covered by manifests.
     pub async fn release_log(&self) -> Result<(), EngineError> {
         self.flushes.unreleased.set(0);
+        // Only the old log files tell the next start that these stages must not be presumed aborted.
+        if self.has_old_stages() {
+            return Ok(());
+        }
         let oldest = {
             let chunks = self.chunks.borrow();
             let removed = self.removals.pins.borrow();
