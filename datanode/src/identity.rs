@@ -20,8 +20,8 @@ const IDENTITY_FILE_NEW: &str = "identity.new";
 const LOCK_FILE: &str = "lock";
 const RECORD_TYPE: u8 = 1;
 const PAYLOAD_BYTES: usize = 38;
-/// Advice for a folder that has lost its identity file.
-const REMEDY: &str =
+/// Advice for a damaged folder.
+pub(crate) const REMEDY: &str =
     "; put back a copy of the whole data folder, or, if its rows are not needed, start with an empty one";
 
 /// The contents of the identity file.
@@ -103,6 +103,20 @@ impl Folder {
             return Err(IdentityError::OtherNode { path: path(), found: found.node, expected: node });
         }
         Ok(Some(found))
+    }
+
+    /// Refuses a folder in which a shard has no log. That shard would start as a new one, with empty chunks.
+    pub fn check_logs(&self, shards: u16) -> Result<(), IdentityError> {
+        for path in (0..shards).map(|shard| self.path.join(format!("shard-{shard}/wal"))) {
+            let is_missing = match fs::read_dir(&path) {
+                Ok(mut files) => files.next().is_none(),
+                Err(error) => error.kind() == ErrorKind::NotFound,
+            };
+            if is_missing {
+                return Err(IdentityError::Damaged { path, reason: "the log is missing".to_owned() });
+            }
+        }
+        Ok(())
     }
 
     /// Begins a new incarnation of `node`. Refuses a folder of another node; otherwise increments the incarnation

@@ -11,7 +11,7 @@ use futures::future::{join_all, try_join_all};
 use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
 use meridian_client::cluster::local::WeakDataNode;
 use meridian_client::cluster::{Cluster, LocalDataNode};
-use meridian_engine::{Shard, ShardOptions};
+use meridian_engine::{EngineError, Shard, ShardOptions};
 use meridian_proto::command::Command;
 use meridian_proto::start::Start;
 use meridian_proto::wire::data_node_server::DataNodeServer;
@@ -22,7 +22,7 @@ use tokio::time::Instant;
 use tracing::{info, warn};
 
 use crate::bridge::{Lane, ShardHandle, core_count, end_process, start_shard};
-use crate::identity::{Folder, Identity, IdentityError};
+use crate::identity::{Folder, Identity, IdentityError, REMEDY};
 use crate::office::Office;
 use crate::orders::{Reporter, Sweeper, copies_on};
 use crate::probe::{probe_io_uring, raise_open_files};
@@ -285,6 +285,11 @@ async fn begin(
         let identity = folder.begin(options.cluster_id, options.node, wanted)?;
         return Ok((identity, start_shards(options, identity.shards).await?));
     };
+    if let Err(lost) = folder.check_logs(known.shards)
+        && has_chunks(options).await
+    {
+        return Err(lost.into());
+    }
     let shards = start_shards(options, known.shards).await?;
     match folder.begin(options.cluster_id, options.node, wanted) {
         Ok(identity) => Ok((identity, shards)),
@@ -295,12 +300,32 @@ async fn begin(
     }
 }
 
+/// Whether the newest catalog has chunks on this node. A node that was killed in its first start has none.
+async fn has_chunks(options: &DataNodeOptions) -> bool {
+    let cluster = &options.cluster;
+    loop {
+        let deadline = Instant::now() + START_WAIT;
+        if let Ok((_, version)) = cluster.meta.timestamp(deadline).await
+            && let Ok(view) = cluster.catalog.wait_for(version, deadline).await
+        {
+            let has_started = view.node(options.node).is_some_and(|node| node.incarnation > Incarnation(0));
+            return has_started && view.chunks().any(|chunk| chunk.in_sync.contains(&options.node));
+        }
+        tokio::time::sleep_until(deadline).await;
+    }
+}
+
+fn open_failure(error: EngineError) -> String {
+    let remedy = if matches!(error, EngineError::Corruption { .. }) { REMEDY } else { "" };
+    format!("{error}{remedy}")
+}
+
 async fn start_shards(options: &DataNodeOptions, count: u16) -> Result<Vec<ShardHandle<Shard>>, DataNodeError> {
     let open_files_max = segments_open_max(raise_open_files(), count);
     let started = (0..count).map(|shard| {
         let shard_options = ShardOptions { open_files_max, ..shard_options(options, ShardId(shard)) };
         async move {
-            let open = move || async move { Shard::open(shard_options).await.map_err(|error| error.to_string()) };
+            let open = move || async move { Shard::open(shard_options).await.map_err(open_failure) };
             let (handle, report) = start_shard(ShardId(shard), open).await.map_err(DataNodeError::Shard)?;
             info!(shard, ?report, "shard opened");
             end_with(&handle).await?;

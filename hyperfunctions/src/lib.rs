@@ -18,6 +18,7 @@ mod json;
 mod nulls;
 mod aggregate;
 
+pub use aggregate::moving::over_moving_frame;
 pub use aggregate::{aggregate_functions, summaries};
 pub use array::bounded;
 pub use form::{array_places, json_places};

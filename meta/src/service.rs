@@ -289,7 +289,11 @@ impl Running {
         }
         let cluster = self.group.cluster().to_string();
         if !request.cluster_id.is_empty() && request.cluster_id != cluster {
-            let message = format!("the node is of cluster {}, this is cluster {cluster}", request.cluster_id);
+            let message = format!(
+                "the node is of cluster {}, this is cluster {cluster}; \
+                 join its own cluster, put back the lost folder `meta`, or start with an empty data folder",
+                request.cluster_id
+            );
             return Err(Refusal::catalog("55000", message));
         }
         let join = request.node.ok_or_else(|| Refusal::Protocol("a join without node".to_owned()))?;

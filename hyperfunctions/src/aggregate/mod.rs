@@ -12,6 +12,7 @@ pub(crate) mod extremes;
 pub(crate) mod gathered;
 pub(crate) mod histogram;
 pub(crate) mod interval_sums;
+pub(crate) mod moving;
 pub(crate) mod ordered_sets;
 pub mod summaries;
 pub(crate) mod points;

@@ -22,6 +22,7 @@ use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, GroupsAccumulator,
 use crate::aggregate::averages::{Divided, DividedGroups};
 use crate::aggregate::distinct_sums::{DistinctSum, state_type};
 use crate::aggregate::interval_sums::{IntervalSum, is_of_intervals};
+use crate::aggregate::moving::MovingSum;
 use crate::aggregate::numeric_sums::{NumericSum, NumericSums, SlidingSum};
 use crate::aggregate::wide_sums::{WideSum, WideSums, wide_type};
 use crate::failures::no_such_function;
@@ -214,6 +215,9 @@ macro_rules! delegate {
                     Way::Unlimited => Box::new(SlidingSum::new($is_average)),
                     Way::Divided => {
                         Box::new(Divided(self.inner.create_sliding_accumulator(self.with_inner_type(args)?)?))
+                    }
+                    Way::DataFusion if args.return_type().is_floating() && !args.is_distinct => {
+                        Box::new(MovingSum::new($is_average))
                     }
                     Way::DataFusion => self.inner.create_sliding_accumulator(args)?,
                     _ => self.accumulator(args)?,

@@ -14,6 +14,7 @@ use datafusion::logical_expr::ScalarUDF;
 use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms};
 use crate::number::numerics;
+use crate::number::powers::whole_powers;
 
 /// PostgreSQL's SQLSTATE and message.
 type Fault = (&'static str, &'static str);
@@ -41,6 +42,10 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         Form::new(&[Kind::Double], Kind::Double, |columns| each(columns, common_logarithm)),
         Form::new(&[Kind::Double, Kind::Double], Kind::Double, |columns| pairs(columns, logarithm)),
     ];
+    static POWER: &[Form] = &[
+        Form::new(&[Kind::Fractional, Kind::BigInt], Kind::Unlimited, whole_powers),
+        Form::new(&[Kind::Double, Kind::Double], Kind::Double, |columns| pairs(columns, power)),
+    ];
     static SQRT: &[Form] = &[
         Form::new(&[Kind::Fractional], Kind::Unlimited, |columns| {
             numerics::each(&columns[0], |value| value.square_root())
@@ -53,8 +58,8 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
         ("ln", of_one!(|value| defined_logarithm(value).map(f64::ln))),
         ("log10", of_one!(common_logarithm)),
         ("log", LOG),
-        ("power", of_two!(power)),
-        ("pow", of_two!(power)),
+        ("power", POWER),
+        ("pow", POWER),
         ("sin", of_one!(|angle| finite(angle).map(f64::sin))),
         ("cos", of_one!(|angle| finite(angle).map(f64::cos))),
         ("tan", of_one!(|angle| finite(angle).map(f64::tan))),

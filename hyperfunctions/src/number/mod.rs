@@ -4,6 +4,7 @@
 
 pub mod arithmetic;
 pub mod numerics;
+mod powers;
 pub(crate) mod mathematics;
 pub(crate) mod numbers;
 pub(crate) mod rounding;

@@ -170,6 +170,20 @@ impl NamedTables {
         self.lock().values().find(is_changed).map(|table| table.name.clone())
     }
 
+    /// The name of a table that had a chunk `before` which it has no longer. The snapshot has lost those rows.
+    pub(crate) fn shrunk_since(&self, before: &CatalogView, view: &CatalogView) -> Option<String> {
+        if before.version() == view.version() {
+            return None;
+        }
+        let has_shrunk = |table: &&Arc<Table>| before.chunks_of(table.id).any(|chunk| view.chunk(chunk.id).is_none());
+        self.lock().values().find(has_shrunk).map(|table| table.name.clone())
+    }
+
+    /// Stops watching a table whose chunks the transaction drops itself.
+    pub(crate) fn forget(&self, table: TableId) {
+        self.lock().remove(&table);
+    }
+
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, Arc<Table>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

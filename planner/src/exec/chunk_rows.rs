@@ -114,6 +114,7 @@ impl StatementCatalog {
             return Ok(vec![]);
         }
         let chunks = chunks.iter().map(|chunk| chunk.id).collect();
+        self.named.forget(table.id);
         match self.change_now(Command::DropChunks { table: table.id, chunks }).await? {
             Reply::Chunks(dropped) => Ok(dropped),
             other => Err(SqlError::new("XX000", format!("dropped chunks came to {other:?}"))),

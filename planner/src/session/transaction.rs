@@ -42,6 +42,8 @@ pub(super) struct Open {
     pub command: u32,
     /// Snapshot of the first statement, which REPEATABLE READ keeps.
     pub snapshot: Option<(Ts, CatalogVersion)>,
+    /// Catalog of the previous statement in REPEATABLE READ.
+    pub last_view: Option<Arc<CatalogView>>,
 
     pub ddl: Vec<Command>,
     /// Changes by functions of the last statement.
@@ -326,6 +328,12 @@ impl Session {
             open.settle();
             if keeps && let Some(table) = self.named.changed_in(&view) {
                 return Err(Refusal::Conflict(format!("table \"{table}\" was dropped or changed")).into());
+            }
+            if keeps
+                && let Some(before) = open.last_view.replace(Arc::clone(&view))
+                && let Some(table) = self.named.shrunk_since(&before, &view)
+            {
+                return Err(Refusal::Conflict(format!("chunks of table \"{table}\" were dropped")).into());
             }
             open.snapshot = keeps.then_some((snapshot, version));
             command = open.next_command();

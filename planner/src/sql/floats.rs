@@ -34,29 +34,28 @@ impl AnalyzerRule for Floats {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(rewrite_plan).data()
+        plan.transform_up_with_subqueries(rewrite_plan).data()?.transform_up_with_subqueries(zeros::of_plan).data()
     }
 }
 
 fn rewrite_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
-    let zeros = match plan {
-        LogicalPlan::Union(union) => Transformed::no(rewrite_union(union)?),
-        plan => zeros::of_plan(reals::of_plan(plan)?)?,
+    let plan = match plan {
+        LogicalPlan::Union(union) => rewrite_union(union)?,
+        plan => plan,
     };
-    let plan = zeros.data;
     let mut schema = merge_schema(&plan.inputs());
     if let LogicalPlan::TableScan(scan) = &plan {
         schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
     }
     let names = NamePreserver::new(&plan);
-    let mut plan = plan.map_expressions(|expr| {
+    let plan = plan.map_expressions(|expr| {
         let name = names.save(&expr);
         let rewritten =
             expr.transform_up(|expr| rewrite(expr, &schema)?.transform_data(|expr| Ok(zeros::of_expr(expr, &schema))))?;
         Ok(rewritten.update_data(|expr| name.restore(expr)))
     })?;
-    plan.transformed |= zeros.transformed;
-    if plan.transformed { plan.map_data(LogicalPlan::recompute_schema) } else { Ok(plan) }
+    let plan = if plan.transformed { plan.map_data(LogicalPlan::recompute_schema)? } else { plan };
+    plan.map_data(reals::of_plan)
 }
 
 fn rewrite(expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {

@@ -86,6 +86,22 @@ impl Key {
     }
 }
 
+/// Replaces values by their keys, also within rows and within arrays of numerics.
+pub(super) fn key_each(values: &mut [Expr], schema: &DFSchema) -> Result<()> {
+    for value in values {
+        if let Some(key) = Key::find(value, schema)? {
+            key.replace(value)?;
+        } else if matches!(value.get_type(schema)?, DataType::List(item) if *item.data_type() == UNLIMITED) {
+            *value = called("numeric_keys", vec![std::mem::take(value)])?;
+        } else if let Expr::ScalarFunction(row) = value
+            && row.func.name() == "struct"
+        {
+            key_each(&mut row.args, schema)?;
+        }
+    }
+    Ok(())
+}
+
 /// Rewrites a plan to sort, group and join by keys.
 pub(super) fn by_keys(plan: LogicalPlan) -> Result<LogicalPlan> {
     match plan {

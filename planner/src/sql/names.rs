@@ -36,6 +36,7 @@ pub(crate) fn name_select(select: &mut Select) {
         .projection
         .iter()
         .any(|item| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..)));
+    let has_unnest = select.projection.iter().any(is_unnest);
     let mut seen: HashMap<String, usize> = HashMap::new();
     for (index, item) in select.projection.iter_mut().enumerate() {
         let (expr, name) = match item {
@@ -53,11 +54,17 @@ pub(crate) fn name_select(select: &mut Select) {
         if is_column && !given && *count == 1 && !has_wildcard {
             continue;
         }
-        let alias =
-            if *count > 1 || (has_wildcard && is_column && !given) { format!("{name}{HIDDEN}{index}") } else { name };
+        // `a[1]` is named `a`, which `unnest(a)` beside it would find, too.
+        let may_clash = has_wildcard && is_column || has_unnest && matches!(expr, Expr::CompoundFieldAccess { .. });
+        let alias = if *count > 1 || (may_clash && !given) { format!("{name}{HIDDEN}{index}") } else { name };
         let expr = expr.clone();
         *item = SelectItem::ExprWithAlias { expr, alias: Ident::with_quote('"', alias) };
     }
+}
+
+fn is_unnest(item: &SelectItem) -> bool {
+    let (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }) = item else { return false };
+    column_name(expr) == "unnest"
 }
 
 /// PostgreSQL's name for an expression without an alias.

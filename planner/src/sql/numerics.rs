@@ -233,11 +233,6 @@ pub(super) fn rewrite(mut expr: Expr, schema: &DFSchema) -> Result<Transformed<E
         Expr::InSubquery(found) => rewrite_subquery(&mut found.expr, &mut found.subquery, schema)?,
         Expr::SetComparison(set) => rewrite_subquery(&mut set.expr, &mut set.subquery, schema)?,
         Expr::Case(case) => rewrite_case(case, schema),
-        Expr::WindowFunction(window) if matches!(window.fun.name(), "lag" | "lead") => {
-            // The default value, for rows without a predecessor or successor.
-            let [value, _, default] = window.params.args.as_mut_slice() else { return Ok(Transformed::no(expr)) };
-            unify(&mut [value, default], schema)
-        }
         Expr::ScalarFunction(function) => match rewrite_function(function, schema)? {
             Replaced::Nothing => false,
             Replaced::Arguments => true,

@@ -12,9 +12,11 @@ mod nesting;
 mod ordered_texts;
 mod rows;
 mod sets;
+mod shifts;
 mod sorted_names;
 mod table_oid;
 mod values;
+mod volatile;
 mod whole_rows;
 
 use std::ops::ControlFlow;
@@ -90,6 +92,7 @@ impl VisitorMut for Rewriter {
     type Break = Box<SqlError>;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Self::Break> {
+        volatile::materialize(query);
         flow(values::select_rows(query).and_then(|()| sorted_names::rename_inner(query)))
     }
 
@@ -158,6 +161,9 @@ impl VisitorMut for Rewriter {
         flow(defined::in_expression(expr))?;
         if let Err(error) = gaps::prepare(expr) {
             return ControlFlow::Break(Box::new(error));
+        }
+        if let Some(case) = shifts::default_as_case(expr) {
+            *expr = case;
         }
         match array_query::gather(expr) {
             Ok(Some(gathered)) => *expr = gathered,
@@ -407,7 +413,7 @@ fn rewrite_function(function: &mut Function) -> Result<(), SqlError> {
             digits => unwrap_number(digits),
         }
     }
-    if matches!(name.as_str(), "greatest" | "least")
+    if matches!(name.as_str(), "greatest" | "least" | "nullif")
         && let FunctionArguments::List(list) = &mut function.args
     {
         let arguments = list.args.iter_mut().filter_map(|argument| match argument {

@@ -10,19 +10,21 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Case, Cast, InList, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
-use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, binary_expr, lit};
+use datafusion::logical_expr::{
+    BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, lit,
+};
 use datafusion::optimizer::AnalyzerRule;
 use meridian_hyperfunctions::arithmetic::{
     decimal_to_double, double_to_real, float_add, float_divide, float_multiply, float_subtract, int_add, int_multiply,
     int_subtract, numeric_to_double, round_half_even,
 };
 use meridian_hyperfunctions::bounded::is_bounded;
-use meridian_hyperfunctions::json_places;
 use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::{cast_text, pad_char};
 use meridian_hyperfunctions::times::{
     date_to_timestamp, time_add, time_difference, time_subtract, timestamp_to_date, timezone,
 };
+use meridian_hyperfunctions::{json_places, over_moving_frame};
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{MODIFIER_KEY, Modifier};
@@ -35,7 +37,7 @@ use super::functions::convert::{from_text, to_text, to_texts};
 use super::functions::json::to_json;
 use super::functions::series_list::{SERIES_LIST, series_list};
 use super::functions::typed::typed;
-use super::keys::{Key, by_keys, is_interval, is_jsonb};
+use super::keys::{Key, by_keys, is_interval, is_jsonb, key_each};
 use super::numerics::{is_unlimited, value_of};
 use crate::error::SqlError;
 
@@ -124,11 +126,7 @@ impl Rewrite<'_> {
                 None => Ok(Transformed::no(Expr::Like(like))),
             },
             Expr::AggregateFunction(mut function) if function.params.distinct && function.func.name() == "count" => {
-                for argument in &mut function.params.args {
-                    if let Some(key) = Key::find(argument, schema)? {
-                        key.replace(argument)?;
-                    }
-                }
+                key_each(&mut function.params.args, schema)?;
                 Ok(Transformed::yes(Expr::AggregateFunction(function)))
             }
             // Ordered-set aggregates sort by themselves.
@@ -144,6 +142,11 @@ impl Rewrite<'_> {
             }
             Expr::WindowFunction(mut function) => {
                 let params = &mut function.params;
+                if let WindowFunctionDefinition::AggregateUDF(aggregate) = &mut function.fun
+                    && !params.window_frame.is_ever_expanding()
+                {
+                    *aggregate = over_moving_frame(aggregate);
+                }
                 // The offset of a RANGE frame is added to the interval itself, so that one cannot become a key.
                 let has_offset = !params.window_frame.can_accept_multi_orderby();
                 let sorted = params.order_by.iter_mut().map(|sort| (&mut sort.expr, has_offset));

@@ -80,7 +80,12 @@ impl Unifier<'_> {
             return Ok(());
         }
         let has_untyped = types.iter().any(Option::is_none);
-        let wanted = match common_type(types.into_iter().flatten(), "VALUES")? {
+        let scale = |of: &SqlType| if let SqlType::Numeric(Some((_, scale))) = of { *scale } else { 0 };
+        let wanted = match common_type(types.iter().flatten().cloned(), "VALUES")? {
+            // Each number keeps the digits with which it was written.
+            Some(common @ SqlType::Numeric(_)) if types.iter().flatten().any(|of| scale(of) != scale(&common)) => {
+                SqlType::Numeric(None)
+            }
             // The typed values determine the length, which would truncate the untyped ones.
             Some(SqlType::Varchar(Some(_))) if has_untyped => SqlType::Varchar(None),
             Some(SqlType::Char(_)) | None if has_untyped => SqlType::Text,

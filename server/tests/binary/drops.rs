@@ -76,3 +76,28 @@ async fn a_chunk_whose_folder_is_lost_is_damage_and_no_empty_table() {
     let line = output.stderr.lines().last().unwrap();
     assert!(line.contains("chunks/1/MANIFEST is damaged"), "{line}");
 }
+
+#[tokio::test]
+async fn one_snapshot_notices_dropped_chunks() {
+    let node = Node::start();
+    let (reader, other) = (node.connect().await, node.connect().await);
+    other.run("CREATE TABLE t (time int NOT NULL)").await;
+    other.run("SELECT create_hypertable('t', 'time', chunk_time_interval => 1)").await;
+    other.run("INSERT INTO t VALUES (1), (2), (3)").await;
+    reader.run("BEGIN ISOLATION LEVEL REPEATABLE READ; SELECT drop_chunks('t', 2)").await;
+    assert_eq!(reader.one("SELECT count(*) FROM t").await, "2");
+    other.run("SELECT drop_chunks('t', 3)").await;
+    assert_eq!(reader.fail("SELECT count(*) FROM t").await.0, "40001");
+}
+
+#[tokio::test]
+async fn a_shard_whose_log_is_lost_is_damage_and_no_empty_table() {
+    let mut node = Node::start_with(&["--shards", "1"]);
+    node.connect().await.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1)").await;
+    assert_eq!(node.stop(), Some(0));
+    for lost in ["data/shard-0/wal", "data/shard-0"] {
+        std::fs::remove_dir_all(node.folder().join(lost)).unwrap();
+        let output = node.run_to_failure();
+        assert!(output.stderr.contains("shard-0/wal is damaged: the log is missing; put back"), "{output:?}");
+    }
+}

@@ -54,3 +54,14 @@ SELECT count(*) FROM a JOIN b ON a.s = b.s JOIN m ON m.k IS NOT DISTINCT FROM a.
 SELECT count(*) FROM a JOIN b ON a.s IS NOT DISTINCT FROM b.s, m;
 SELECT count(*) FROM a LEFT JOIN b ON a.s IS NOT DISTINCT FROM b.s WHERE a.k = b.k;
 SELECT interval '1 day', 1.5, f FROM m EXCEPT SELECT interval '1 day', n, f FROM a, m WHERE a.s <> m.s;
+SELECT sum(x) OVER w, avg(x) OVER w FROM (VALUES (1, 'NaN'::float8), (2, 1e20), (3, 0.1), (4, 0.2), (5, 0), (6, NULL), (7, NULL)) t (k, x) WINDOW w AS (ORDER BY k ROWS 1 PRECEDING);
+SELECT max(s), sum(s) FROM (SELECT k, sum(CASE k WHEN 5 THEN 'NaN' ELSE k::float8 END) OVER (ORDER BY k ROWS 300 PRECEDING) s FROM generate_series(1, 1000) k) t WHERE k > 305;
+SELECT bool_and(x > 1) OVER w, string_agg(k::text, ',') OVER w, regr_slope(x, k) OVER w, count(*) OVER w, min(k) OVER w FROM (VALUES (1, 'NaN'::float8), (2, 1), (3, 3), (4, 7)) t (k, x) WINDOW w AS (ORDER BY k ROWS 1 PRECEDING);
+SELECT sum(x), count(*) FILTER (WHERE x > 0.1), avg(coalesce(x, 0.0)), sum(coalesce(x, 0.1)) FROM (VALUES (0.1::real), (NULL)) t (x);
+SELECT f, sum(f), count(*) FILTER (WHERE 0.1::real + f - f > 0.1) FROM e GROUP BY f;
+WITH x AS (SELECT random() v) SELECT l.v = r.v FROM x l, x r;
+SELECT 1.1 ^ 2 = 1.21, 'x' || 3::numeric ^ 40, 'x' || power(1.5, -3), 'x' || n ^ k FROM a;
+SELECT count(DISTINCT (1, x)), count(DISTINCT ARRAY[x]) FROM (VALUES (1.5), (1.50)) t (x);
+SELECT 'x' || x FROM (VALUES (1.5), (2.125), (3)) t (x);
+SELECT lag(k, 1, 0.5) OVER w, lead(nullif(k, 2), 1, k) OVER w, lag(k::text, 2, 'none') OVER w FROM generate_series(1, 3) k WINDOW w AS (ORDER BY k);
+SELECT r[1], unnest(r), nullif(i, '0'), nullif(s, 'a') FROM e;

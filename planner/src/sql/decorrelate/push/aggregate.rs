@@ -11,6 +11,9 @@ use super::{Domain, Pushed, columns_of, key_columns, select, unsupported};
 
 impl Domain<'_> {
     pub(super) fn aggregate(&self, aggregate: &Aggregate) -> Result<Pushed> {
+        if aggregate.aggr_expr.iter().any(belongs_to_outer_query) {
+            return Err(unsupported("an aggregate of outer columns"));
+        }
         if aggregate.group_expr.is_empty() {
             return self.one_row(aggregate);
         }
@@ -83,4 +86,14 @@ fn only_of(expr: Expr, condition: &Expr) -> Result<Expr> {
         expr => Ok(Transformed::no(expr)),
     });
     filtered.data()
+}
+
+/// Whether an aggregate names only outer columns. SQL computes it over the rows of the outer query.
+fn belongs_to_outer_query(expr: &Expr) -> bool {
+    match expr {
+        Expr::Alias(alias) => belongs_to_outer_query(&alias.expr),
+        // The planner adds these to show a value of each group.
+        Expr::AggregateFunction(function) if function.func.name() == "first_value" => false,
+        _ => expr.contains_outer() && !expr.any_column_refs(),
+    }
 }
