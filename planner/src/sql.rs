@@ -4,6 +4,7 @@
 //! of a query, and `plan` lists the rules that follow.
 
 mod missing;
+pub(crate) mod walk;
 
 pub(crate) mod errors;
 pub(crate) mod tokens;

@@ -4,16 +4,16 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitMut,
-    VisitorMut,
+    Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitorMut,
 };
 
 use super::ddl::identifier;
 use super::names::HIDDEN;
+use crate::sql::walk::WalkMut;
 
 /// Renames every table of a query, and every use of its name, to a name that no column has.
 pub(super) fn set_apart(query: &mut Query) {
-    let _ = query.visit(&mut Renaming);
+    let _ = query.walk_mut(&mut Renaming);
 }
 
 struct Renaming;

@@ -14,6 +14,7 @@ use super::statement::{ConflictTarget, ConflictUpdate, Name, OnConflict, Stateme
 use super::syntax::{parse_expression, parse_query_text, parse_sql};
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::walk::{visit_expressions, visit_expressions_mut, visit_relations};
 
 /// Column that numbers the rows of a joined target table, so that each row is changed only once.
 pub(crate) const ROW_NUMBER: &str = "meridian.row";
@@ -66,7 +67,7 @@ impl Target {
 
     /// Removes the schema from `schema.table.column`, since queries know the table by an alias.
     pub(super) fn unqualify(&self, node: &mut impl ast::VisitMut) {
-        let _: ControlFlow<()> = ast::visit_expressions_mut(node, |expr| {
+        let _: ControlFlow<()> = visit_expressions_mut(node, |expr| {
             if let ast::Expr::CompoundIdentifier(names) = expr
                 && let [schema, table, _] = names.as_slice()
                 && Some(identifier(schema)) == self.name.schema
@@ -342,10 +343,10 @@ pub(super) fn all_of(conditions: impl Iterator<Item = ast::Expr>) -> Option<ast:
 pub(super) fn has_query(node: &impl ast::Visit) -> bool {
     any_expression(node, |expr| {
         matches!(expr, ast::Expr::Subquery(_) | ast::Expr::Exists { .. } | ast::Expr::InSubquery { .. })
-    }) || ast::visit_relations(node, |_| ControlFlow::Break(())).is_break()
+    }) || visit_relations(node, |_| ControlFlow::Break(())).is_break()
 }
 
 pub(super) fn any_expression(node: &impl ast::Visit, is_it: impl Fn(&ast::Expr) -> bool) -> bool {
-    ast::visit_expressions(node, |expr| if is_it(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
+    visit_expressions(node, |expr| if is_it(expr) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) })
         .is_break()
 }

@@ -11,6 +11,7 @@ use super::ddl::identifier;
 use super::statement::ConflictUpdate;
 use super::syntax::parse_expression;
 use crate::error::SqlError;
+use crate::sql::walk::visit_expressions_mut;
 
 /// Names of the relations with the existing rows and with the offered ones. [`ROW_NUMBER`] pairs their rows.
 pub(crate) const EXISTING: &str = "meridian.existing";
@@ -32,7 +33,7 @@ impl ConflictUpdate {
             let column = table.schema.columns.iter().find(|column| column.name == *name);
             *value = parse_expression(column.and_then(|column| column.default.as_deref()).unwrap_or("NULL"))?;
         }
-        let _: ControlFlow<()> = ast::visit_expressions_mut(&mut update.condition, |expr| {
+        let _: ControlFlow<()> = visit_expressions_mut(&mut update.condition, |expr| {
             if let ast::Expr::IsDistinctFrom(left, right) | ast::Expr::IsNotDistinctFrom(left, right) = expr
                 && let Some(rows) = whole_row(left, table, shown).zip(whole_row(right, table, shown))
             {

@@ -13,6 +13,7 @@ use super::statement::{Name, Statement};
 use super::syntax::parse_expression;
 use super::tokens::{Cursor, offset_of, slice, tokenize};
 use crate::error::SqlError;
+use crate::sql::walk::{visit_expressions, visit_expressions_mut};
 
 /// A constraint as written in a statement, with columns and tables by name.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub enum SpecKind {
 /// Names of all columns in an expression.
 pub(crate) fn columns_in(expr: &ast::Expr) -> BTreeSet<String> {
     let mut names = BTreeSet::new();
-    let _: ControlFlow<()> = ast::visit_expressions(expr, |expr| {
+    let _: ControlFlow<()> = visit_expressions(expr, |expr| {
         match expr {
             ast::Expr::Identifier(name) => names.insert(identifier(name)),
             ast::Expr::CompoundIdentifier(names_of) => {
@@ -68,7 +69,7 @@ pub(crate) fn is_computed_from(key: &Key, column: &str) -> bool {
 pub(crate) fn normalized(text: &str) -> Result<ast::Expr, SqlError> {
     let column = |name: &ast::Ident| ast::Expr::Identifier(ast::Ident::new(identifier(name)));
     let mut expr = parse_expression(text)?;
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
         match expr {
             ast::Expr::Nested(inner) | ast::Expr::Cast { expr: inner, data_type: ast::DataType::Text, .. } => {
                 *expr = ast::Expr::clone(inner)
@@ -118,7 +119,7 @@ pub(crate) fn renamed(text: &str, from: &str, to: &str) -> Result<String, SqlErr
             *name = ast::Ident::with_quote('"', to);
         }
     };
-    let _: ControlFlow<()> = ast::visit_expressions_mut(&mut expr, |expr| {
+    let _: ControlFlow<()> = visit_expressions_mut(&mut expr, |expr| {
         match expr {
             ast::Expr::Identifier(name) => rename(name),
             ast::Expr::CompoundIdentifier(names) => names.last_mut().into_iter().for_each(rename),

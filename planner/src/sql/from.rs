@@ -8,20 +8,21 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Cte, Expr, FunctionArg, FunctionArgExpr, Ident, JoinConstraint, JoinOperator, OrderBy, Query, Select, SelectItem,
-    SetExpr, TableFactor, TableWithJoins, Visit, VisitMut, Visitor, VisitorMut,
+    SetExpr, TableFactor, TableWithJoins, VisitMut, Visitor, VisitorMut,
 };
 
 use super::ddl::identifier;
 use super::names::column_name;
 use super::syntax::parse_query_text;
 use crate::error::SqlError;
+use crate::sql::walk::{Walk, WalkMut};
 
 /// Returns the names of the columns of `SELECT *` from a query; `None` if the query cannot be planned by itself.
 pub(super) type ColumnsOf<'a> = dyn Fn(&Query) -> Option<Vec<String>> + 'a;
 
 /// Rewrites the merged columns and counted rows of a query; `None` if it has neither.
 pub(super) fn settle(query: &Query, columns_of: &ColumnsOf) -> Result<Option<Query>, SqlError> {
-    if query.visit(&mut Search).is_continue() {
+    if query.walk(&mut Search).is_continue() {
         return Ok(None);
     }
     let mut query = query.clone();
@@ -81,11 +82,11 @@ impl Settler<'_> {
 
     fn select(&mut self, select: &mut Select, mut order_by: Option<&mut OrderBy>) -> Result<(), SqlError> {
         let mut inner = Inner { settler: self, depth: 0 };
-        let mut visited = select.visit(&mut inner);
+        let mut visited = select.walk_mut(&mut inner);
         if let Some(order_by) = order_by.as_deref_mut()
             && visited.is_continue()
         {
-            visited = order_by.visit(&mut inner);
+            visited = order_by.walk_mut(&mut inner);
         }
         if let ControlFlow::Break(error) = visited {
             return Err(*error);
@@ -180,7 +181,7 @@ impl<F: FnMut(&mut Expr)> VisitorMut for OwnExprs<F> {
 
 fn change_own(tree: &mut impl VisitMut, change: impl FnMut(&mut Expr)) {
     // The visitor never breaks off, so there is no result to look at.
-    let _ = tree.visit(&mut OwnExprs { change, depth: 0 });
+    let _ = tree.walk_mut(&mut OwnExprs { change, depth: 0 });
 }
 
 /// The name that a query uses for a relation of its FROM.

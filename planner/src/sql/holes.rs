@@ -14,9 +14,7 @@ use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, ScalarUDF};
-use datafusion::sql::sqlparser::ast::{
-    self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitMut, VisitorMut,
-};
+use datafusion::sql::sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitorMut};
 use datafusion::sql::sqlparser::tokenizer::Span;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_pgtypes::Format;
@@ -32,6 +30,7 @@ use super::parameters::parameter_uses;
 use super::tokens::offset_of;
 use super::types::{modifier, sql_type};
 use crate::error::SqlError;
+use crate::sql::walk::WalkMut;
 
 /// A hole of a plan, described by the source of its value.
 #[derive(Clone, Debug, PartialEq)]
@@ -183,7 +182,7 @@ impl<'a> Opening<'a> {
             return None;
         }
         let mut lift = Lift { cut, held, first: parameters.len() + 1, lifted: Vec::new(), uses: BTreeMap::new() };
-        if query.visit(&mut lift).is_break() {
+        if query.walk_mut(&mut lift).is_break() {
             return None;
         }
         let Lift { lifted, uses, .. } = lift;

@@ -5,20 +5,19 @@ use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 
 use arrow::datatypes::DataType;
-use datafusion::sql::sqlparser::ast::{
-    self, CastKind, Expr, LimitClause, Value, ValueWithSpan, Visit, Visitor, visit_expressions,
-};
+use datafusion::sql::sqlparser::ast::{self, CastKind, Expr, LimitClause, Value, ValueWithSpan, Visitor};
 use meridian_proto::SqlType;
 
 use super::calls::function_name;
 use super::statement::Query;
 use super::types::sql_type;
 use crate::catalog_types::CatalogType;
+use crate::sql::walk::{Walk, visit_expressions};
 
 /// Completes the `known` types with those that follow from casts and from LIMIT, OFFSET and FETCH.
 pub(crate) fn with_places(query: &ast::Query, known: &[Option<SqlType>]) -> Vec<Option<SqlType>> {
     let mut places = Places::default();
-    let _: ControlFlow<()> = query.visit(&mut places);
+    let _: ControlFlow<()> = query.walk(&mut places);
     let mut types = known.to_vec();
     types.resize(known.len().max(places.uses.len()), None);
     for (known, uses) in types.iter_mut().zip(&places.uses) {

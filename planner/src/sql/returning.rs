@@ -8,6 +8,7 @@ use meridian_proto::catalog::Table;
 use super::change::{Target, has_query, select, value_name};
 use super::ddl::identifier;
 use crate::error::SqlError;
+use crate::sql::walk::visit_expressions_mut;
 
 /// Name of the relation with the written rows.
 pub(crate) const WRITTEN: &str = "meridian.written";
@@ -92,7 +93,7 @@ impl Returning {
         {
             *item = ast::SelectItem::ExprWithAlias { expr: expr.clone(), alias };
         }
-        let _: ControlFlow<()> = ast::visit_expressions_mut(item, |expr| {
+        let _: ControlFlow<()> = visit_expressions_mut(item, |expr| {
             if self.target.has_column(table, expr) == Some(false) {
                 carried.push(std::mem::replace(expr, ast::Expr::Identifier(value_name(carried.len()))));
             }

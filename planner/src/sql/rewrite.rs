@@ -36,6 +36,7 @@ use super::similar::similar_to_regex;
 use super::syntax::{parse_expression, parse_query_text};
 use super::types::modifier;
 use crate::error::SqlError;
+use crate::sql::walk::WalkMut;
 
 /// Prefixes of the names of our operators for ANY and ALL of an array.
 const ANY: &str = "any ";
@@ -72,7 +73,7 @@ pub(crate) fn rewrite_expression(expr: &Expr) -> Result<Expr, SqlError> {
 
 fn run(tree: &mut (impl Visit + VisitMut)) -> Result<(), SqlError> {
     nesting::check_nesting(tree)?;
-    match tree.visit(&mut Rewriter) {
+    match tree.walk_mut(&mut Rewriter) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(*error),
     }
@@ -518,7 +519,7 @@ fn lift_chunks(select: &mut Select) -> Result<(), SqlError> {
     for item in &mut select.projection {
         if let ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } = item {
             // The visitor never breaks off.
-            let _ = expr.visit(&mut lift);
+            let _ = expr.walk_mut(&mut lift);
         }
     }
     let call = match lift.calls.as_slice() {

@@ -7,13 +7,14 @@ use std::ops::ControlFlow;
 use arrow::datatypes::DataType;
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::logical_expr::{Expr, ExprSchemable};
-use datafusion::sql::sqlparser::ast::{self, CastKind, SetExpr, VisitMut, VisitorMut};
+use datafusion::sql::sqlparser::ast::{self, CastKind, SetExpr, VisitorMut};
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::parser::Parser;
 use meridian_proto::SqlType;
 
 use super::comparisons::base_name;
 use crate::error::SqlError;
+use crate::sql::walk::WalkMut;
 
 /// Maximum precision of a numeric with limits.
 const DIGITS_MAX: i16 = 38;
@@ -23,7 +24,7 @@ pub(super) type PlanCell<'a> = &'a dyn Fn(&ast::Expr) -> Option<Expr>;
 
 /// Gives each column of each VALUES list in `query` one type.
 pub(super) fn unify_values(query: &mut ast::Query, plan: PlanCell) -> Result<(), SqlError> {
-    match query.visit(&mut Unifier { plan }) {
+    match query.walk_mut(&mut Unifier { plan }) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(*error),
     }

@@ -3,19 +3,20 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{self, VisitMut};
+use datafusion::sql::sqlparser::ast::{self};
 use meridian_hyperfunctions::quote_identifier;
 
 use super::ddl::{identifier, object_name};
 use super::statement::Name;
 use super::syntax::parse_query_text;
 use crate::error::SqlError;
+use crate::sql::walk::WalkMut;
 
 /// The text of a query after `replace` has seen each of its relations. A replacement is the text of another relation or
 /// a subquery, which takes the name of the original as its alias.
 pub(crate) fn map_relations(text: &str, replace: &mut dyn FnMut(&Name) -> Option<String>) -> Result<String, SqlError> {
     let mut query = Arc::unwrap_or_clone(parse_query_text(text)?);
-    let failed = query.visit(&mut Mapping { replace, ctes: Vec::new() }).break_value();
+    let failed = query.walk_mut(&mut Mapping { replace, ctes: Vec::new() }).break_value();
     failed.map_or_else(|| Ok(query.to_string()), Err)
 }
 

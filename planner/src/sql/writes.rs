@@ -5,7 +5,7 @@ use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{self, Visit, VisitMut};
+use datafusion::sql::sqlparser::ast::{self, VisitMut};
 
 use super::change::{self, Change, Target, all_of, has_query, is_default, numbered_items, select};
 use super::ddl::{identifier, object_name};
@@ -16,6 +16,7 @@ use super::statement::{Insert, InsertSource, Name, Query, Statement};
 use super::syntax::parse_sql;
 use super::tokens::{Cursor, tokenize};
 use crate::error::SqlError;
+use crate::sql::walk::{Walk, WalkMut};
 
 #[derive(Clone, Debug)]
 pub struct Merge {
@@ -92,7 +93,7 @@ pub(super) fn writes_or_locks(query: &ast::Query) -> bool {
             if is_write(query) || !query.locks.is_empty() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         }
     }
-    Visit::visit(query, &mut Search).is_break()
+    Walk::walk(query, &mut Search).is_break()
 }
 
 fn is_write(query: &ast::Query) -> bool {
@@ -134,7 +135,7 @@ struct Hoist {
 
 impl Hoist {
     fn within(&mut self, node: &mut impl VisitMut) -> Result<(), SqlError> {
-        VisitMut::visit(node, self).break_value().map_or(Ok(()), Err)
+        WalkMut::walk_mut(node, self).break_value().map_or(Ok(()), Err)
     }
 
     fn take(&mut self, query: &mut ast::Query) -> Result<(), SqlError> {

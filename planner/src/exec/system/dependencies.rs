@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::visit_relations;
 use meridian_proto::object::ObjectKind;
 
 use super::catalogs::{PG_CLASS, default_oid};
@@ -18,6 +17,7 @@ use crate::exec::code::lookup::definition_of;
 use crate::sql::code::calls::calls_in;
 use crate::sql::identifiers::Objects;
 use crate::sql::syntax::parse_query_text;
+use crate::sql::walk::visit_relations;
 
 const PG_ATTRDEF: u32 = 2604;
 const PG_REWRITE: u32 = 2618;

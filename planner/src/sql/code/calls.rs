@@ -21,6 +21,7 @@ use crate::sql::hypertable::{argument_expr, argument_name};
 use crate::sql::names::{HIDDEN, name_select};
 use crate::sql::statement::Name;
 use crate::sql::tokens::{Cursor, offset_of, tokenize};
+use crate::sql::walk::{Walk, WalkMut};
 
 /// A call without the values of its arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -63,7 +64,7 @@ impl Bound {
     /// Rewrites the calls in a tree. Returns the parameters that are arguments, with their types.
     pub(crate) fn rewrite(&self, tree: &mut impl VisitMut, bind: &Bind) -> Result<Vec<(usize, SqlType)>, SqlError> {
         let mut binder = Binder { bound: self, bind, parameters: Vec::new() };
-        tree.visit(&mut binder).break_value().map_or(Ok(binder.parameters), |error| Err(*error))
+        tree.walk_mut(&mut binder).break_value().map_or(Ok(binder.parameters), |error| Err(*error))
     }
 
     pub(crate) fn find(&self, name: &str) -> Option<Arc<ScalarUDF>> {
@@ -165,7 +166,7 @@ impl VisitorMut for Binder<'_> {
 
 /// Whether a tree calls a function with such a name.
 pub(crate) fn calls_any(tree: &impl ast::Visit, is_wanted: &dyn Fn(&str) -> bool) -> bool {
-    tree.visit(&mut Search(is_wanted)).is_break()
+    tree.walk(&mut Search(is_wanted)).is_break()
 }
 
 struct Search<'a>(&'a dyn Fn(&str) -> bool);

@@ -16,6 +16,7 @@ use crate::sql::ddl::{identifier, object_name};
 use crate::sql::statement::Name;
 use crate::sql::syntax::parse_sql;
 use crate::sql::tokens::{Cursor, offset_of, tokenize};
+use crate::sql::walk::Walk;
 
 /// The place of a variable in a text.
 #[derive(Clone, Debug)]
@@ -70,7 +71,7 @@ pub(crate) fn holes_of(text: &str, scope: &Scope) -> Result<Vec<Hole>, SqlError>
         Finder { scope, candidates: BTreeMap::new(), visible: Vec::new(), hidden: Vec::new(), ctes: HashMap::new() };
     let tokens = finder.read_names(&mut Cursor::new(text, &tokens));
     if finder.candidates.values().any(|candidate| !candidate.is_value)
-        && let ControlFlow::Break(name) = parse_sql(text, &tokens)?.visit(&mut finder)
+        && let ControlFlow::Break(name) = parse_sql(text, &tokens)?.walk(&mut finder)
     {
         return Err(SqlError::new("42702", format!("column reference \"{name}\" is ambiguous"))
             .with_detail("It could refer to either a PL/pgSQL variable or a table column."));

@@ -5,7 +5,7 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgOperator, FunctionArgumentList,
     FunctionArguments, Ident, ObjectName, Select, SelectItem, TableAlias, TableAliasColumnDef, TableFactor,
-    TableFunctionArgs, TableWithJoins, TimezoneInfo, Value, ValueWithSpan, visit_expressions,
+    TableFunctionArgs, TableWithJoins, TimezoneInfo, Value, ValueWithSpan,
 };
 
 use meridian_hyperfunctions::summaries::{STATS_STDDEV, STATS_SUM, STATS_VARIANCE};
@@ -14,6 +14,7 @@ use super::super::calls::Callable;
 use super::super::functions::series_list::SERIES_LIST;
 use super::{call, cast, number, unwrap_number, value};
 use crate::error::SqlError;
+use crate::sql::walk::visit_expressions;
 
 /// Names of `time_bucket`'s arguments, in the order of its longest form.
 const TIME_BUCKET: [&str; 5] = ["bucket_width", "ts", "timezone", "origin", "offset"];

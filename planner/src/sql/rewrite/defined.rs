@@ -4,12 +4,12 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, TableAlias, TableFactor, Value, VisitMut,
-    visit_expressions_mut,
 };
 
 use crate::error::SqlError;
 use crate::sql::calls::function_name;
 use crate::sql::syntax::{parse_expression, parse_query_text};
+use crate::sql::walk::visit_expressions_mut;
 
 /// A name and its SQL. Names in the SQL begin with an underscore, so that they hide none of the argument's.
 type Definition = (&'static str, &'static str);

@@ -6,13 +6,14 @@ use std::ops::ControlFlow;
 use datafusion::sql::sqlparser::ast::{Expr, Visit, Visitor};
 
 use crate::error::SqlError;
+use crate::sql::walk::Walk;
 
 const SUBQUERIES_MAX: usize = 14;
 const COALESCES_MAX: usize = 8;
 
 /// Fails with 54001 if a statement nests too deeply.
 pub(super) fn check_nesting(tree: &impl Visit) -> Result<(), SqlError> {
-    match tree.visit(&mut Nesting::default()) {
+    match tree.walk(&mut Nesting::default()) {
         ControlFlow::Continue(()) => Ok(()),
         ControlFlow::Break(error) => Err(*error),
     }

@@ -5,19 +5,20 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     BinaryOperator, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, Ident,
-    ObjectName, OrderByExpr, Query, Select, VisitMut, VisitorMut,
+    ObjectName, OrderByExpr, Query, Select, VisitorMut,
 };
 
 use super::super::calls::function_name;
 use super::call;
+use crate::sql::walk::WalkMut;
 
 pub(super) fn gather_as_arrays(select: &mut Select) {
     let mut orders = Orders { found: Vec::new(), depth: 0, changes: false };
     // The visitor never breaks off.
-    let _ = select.visit(&mut orders);
+    let _ = select.walk_mut(&mut orders);
     if orders.found.len() > 1 {
         orders.changes = true;
-        let _ = select.visit(&mut orders);
+        let _ = select.walk_mut(&mut orders);
     }
 }
 

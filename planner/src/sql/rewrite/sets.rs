@@ -5,13 +5,14 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Select, SelectItem, SetExpr, TableAlias,
-    TableFactor, VisitMut, VisitorMut,
+    TableFactor, VisitorMut,
 };
 
 use super::{call, hidden};
 use crate::error::SqlError;
 use crate::sql::calls::function_name;
 use crate::sql::syntax::parse_query_text;
+use crate::sql::walk::WalkMut;
 
 /// A column of a set-returning function.
 struct Column {
@@ -147,7 +148,7 @@ pub(super) fn name_values(select: &mut Select) {
         }
     }
     // The visitor never breaks off.
-    let _ = select.visit(&mut Values(names));
+    let _ = select.walk_mut(&mut Values(names));
 }
 
 /// The alias of a function whose only column has a name of its own.

@@ -6,13 +6,14 @@ use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
     Distinct, Expr, Ident, OrderByKind, Query, Select, SelectItem, SetExpr, TableAlias, TableAliasColumnDef,
-    TableFactor, TableWithJoins, Visit, Visitor,
+    TableFactor, TableWithJoins, Visitor,
 };
 
 use super::super::ddl::identifier;
 use super::super::names::{HIDDEN, column_name};
 use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
+use crate::sql::walk::Walk;
 
 /// Renames output columns of a statement's outermost query. Clients see the original names, since hidden suffixes are
 /// removed from the result.
@@ -63,7 +64,7 @@ fn rename(query: &mut Query) -> bool {
     let mut names = Names::default();
     for sort in sorts.iter().filter(|sort| !matches!(sort.expr, Expr::Identifier(_))) {
         // The visitor never breaks off.
-        let _ = sort.expr.visit(&mut names);
+        let _ = sort.expr.walk(&mut names);
     }
     let renamed = rename_columns(select, &names.found);
     for sort in sorts {

@@ -3,12 +3,11 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{
-    Expr, Ident, Select, SelectItem, SetExpr, TableAlias, TableFactor, Visit, Visitor,
-};
+use datafusion::sql::sqlparser::ast::{Expr, Ident, Select, SelectItem, SetExpr, TableAlias, TableFactor, Visitor};
 
 use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
+use crate::sql::walk::Walk;
 
 const TABLE_OID: &str = "tableoid";
 
@@ -19,7 +18,7 @@ pub(super) fn provide(select: &mut Select) -> Result<(), SqlError> {
             .iter()
             .flat_map(|from| std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)))
     };
-    if !tables().any(|table| catalog_table(table).is_some()) || select.visit(&mut Search).is_continue() {
+    if !tables().any(|table| catalog_table(table).is_some()) || select.walk(&mut Search).is_continue() {
         return Ok(());
     }
     let is_wildcard = |item: &SelectItem| matches!(item, SelectItem::Wildcard(_) | SelectItem::QualifiedWildcard(..));

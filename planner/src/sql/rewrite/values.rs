@@ -2,11 +2,12 @@
 //! metadata in all rows, which columns and constants do not have. The inputs of a UNION may differ, so the rows become
 //! a UNION ALL.
 
-use datafusion::sql::sqlparser::ast::{Expr, Query, SetExpr, visit_expressions};
+use datafusion::sql::sqlparser::ast::{Expr, Query, SetExpr};
 use std::ops::ControlFlow;
 
 use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
+use crate::sql::walk::visit_expressions;
 
 /// Rewrites VALUES that name columns as one SELECT for each row.
 pub(super) fn select_rows(query: &mut Query) -> Result<(), SqlError> {

@@ -2,9 +2,10 @@
 
 use std::ops::ControlFlow;
 
-use datafusion::sql::sqlparser::ast::{CteAsMaterialized, Expr, Query, visit_expressions, visit_relations};
+use datafusion::sql::sqlparser::ast::{CteAsMaterialized, Expr, Query};
 
 use crate::sql::calls::function_name;
+use crate::sql::walk::{visit_expressions, visit_relations};
 
 const VOLATILE: [&str; 7] = ["clock_timestamp", "gen_random_uuid", "nextval", "random", "setval", "timeofday", "uuid"];
 

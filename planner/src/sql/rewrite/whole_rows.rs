@@ -4,11 +4,12 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Select, TableFactor, VisitMut, VisitorMut,
+    Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, Select, TableFactor, VisitorMut,
 };
 
 use super::call;
 use crate::sql::calls::function_name;
+use crate::sql::walk::WalkMut;
 
 /// Functions that convert a row to a jsonb.
 const OF_ROWS: [&str; 5] = ["json_agg", "jsonb_agg", "row_to_json", "to_json", "to_jsonb"];
@@ -21,7 +22,7 @@ pub(super) fn name_columns(select: &mut Select) {
         .flat_map(|from| std::iter::once(&from.relation).chain(from.joins.iter().map(|join| &join.relation)));
     let names: Vec<Ident> = tables.filter_map(name_of).collect();
     // The visitor never breaks off.
-    let _ = select.visit(&mut Rows(names));
+    let _ = select.walk_mut(&mut Rows(names));
 }
 
 fn name_of(table: &TableFactor) -> Option<Ident> {
