@@ -384,6 +384,7 @@ async fn announce(options: &DataNodeOptions, identity: &Identity) -> Result<Cata
         address: options.address.clone(),
         sql_address: None,
         shards: identity.shards,
+        log_end: meridian_proto::replicas::LogEnd::Whole,
     };
     loop {
         let proposed = options.cluster.meta.propose(command.clone(), Instant::now() + START_WAIT).await;

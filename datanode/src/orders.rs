@@ -124,6 +124,7 @@ impl Reporter {
             cluster_id: self.cluster_id.to_string(),
             mark: StartMark::NONE.0,
             access_nodes,
+            ..Default::default()
         }
     }
 }

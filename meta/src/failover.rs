@@ -3,18 +3,9 @@
 
 use std::collections::BTreeMap;
 
+pub use meridian_proto::replicas::LogEnd;
 use meridian_proto::replicas::{LogPosition, Proposal, ReplicaSet};
 use meridian_proto::{Epoch, NodeId, Ts};
-
-/// The state in which a starting process finds its log.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LogEnd {
-    Whole,
-    /// The last batch is unreadable. A torn batch was never acknowledged, but a rotten one looks the same (R27).
-    Unreadable,
-    /// The disk is empty.
-    Lost,
-}
 
 /// A data node's knowledge, as it reports it to a restored meta group.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

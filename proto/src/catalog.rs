@@ -8,6 +8,7 @@ use crate::ids::{
 use crate::job::Job;
 use crate::object::{Comment, Object};
 use crate::refusal::Refusal;
+use crate::replicas::ReplicaSet;
 use crate::role::{Access, Role};
 use crate::schema::TableSchema;
 use crate::time::{TimeRange, TimeUs};
@@ -82,6 +83,30 @@ pub struct PlacementGroup {
     pub replication_factor: u16,
     /// Nodes for new chunks of each slot, the primary first. One entry per slot.
     pub slots: Vec<Vec<NodeId>>,
+    /// The group whose id picks the shards: this one, or the one that it was split from.
+    pub origin: GroupId,
+    /// Nodes that keep no chunks of the group.
+    pub detached: Vec<NodeId>,
+    /// Nodes that keep their chunks and get no new ones.
+    pub blocked: Vec<NodeId>,
+}
+
+impl PlacementGroup {
+    /// Separator in a key between the dimensions and the nodes that the user chose.
+    pub const PINNED: &str = " on ";
+
+    /// The nodes that the user chose, or `None` for all.
+    #[must_use]
+    pub fn pinned(&self) -> Option<Vec<NodeId>> {
+        let (_, nodes) = self.key.split_once(Self::PINNED)?;
+        Some(nodes.split(',').filter_map(|node| node.parse().ok().map(NodeId)).collect())
+    }
+
+    /// Whether the group may use a data node.
+    #[must_use]
+    pub fn is_attached(&self, node: NodeId) -> bool {
+        !self.detached.contains(&node) && self.pinned().is_none_or(|pinned| pinned.contains(&node))
+    }
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -97,9 +122,46 @@ pub struct Chunk {
     /// Replicas in sync, including the primary.
     pub in_sync: Vec<NodeId>,
     pub followers: Vec<NodeId>,
+    /// In-sync replicas that may lack the end of their log (R27).
+    pub suspects: Vec<NodeId>,
+    /// The in-sync set that placement intends, the preferred primary first.
+    pub wanted: Vec<NodeId>,
+    /// Name of the last `move_chunk` or `copy_chunk`. Balancing leaves a chunk where such a call has put it.
+    pub operation: Option<String>,
     pub state: ChunkState,
     /// Number of shards by which the chunk's shard on each node lies after the shard of its slot.
     pub shard_turn: u32,
+}
+
+impl Chunk {
+    #[must_use]
+    pub fn replicas(&self) -> ReplicaSet {
+        ReplicaSet {
+            epoch: self.epoch,
+            primary: self.primary,
+            in_sync: self.in_sync.clone(),
+            followers: self.followers.clone(),
+            suspects: self.suspects.clone(),
+            wanted: self.wanted.clone(),
+            in_sync_min: 1,
+        }
+    }
+
+    /// Nodes with a copy, in sync or not.
+    pub fn nodes(&self) -> impl Iterator<Item = NodeId> + '_ {
+        self.in_sync.iter().chain(&self.followers).copied()
+    }
+
+    #[must_use]
+    pub fn lists(&self, node: NodeId) -> bool {
+        self.nodes().any(|listed| listed == node)
+    }
+
+    /// Whether exactly the wanted nodes are in sync.
+    #[must_use]
+    pub fn is_settled(&self) -> bool {
+        self.wanted.len() == self.in_sync.len() && self.wanted.iter().all(|node| self.in_sync.contains(node))
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -139,6 +201,38 @@ pub struct Node {
     /// Shards of a data node, 0 for an access node.
     pub shards: u16,
     pub state: NodeState,
+    pub standing: Standing,
+}
+
+/// What placement knows of a data node, apart from whether it is alive.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Standing {
+    /// Label of the nodes that may fail together; empty if there is none.
+    pub zone: String,
+    /// Its copies are moved to other nodes.
+    pub is_draining: bool,
+    /// Set by `alter_data_node`: it gets no new chunks, and leads only those that no other node can.
+    pub is_unavailable: bool,
+    /// It has no space for writes, and is treated like an unavailable node.
+    pub is_full: bool,
+    /// It has been dead for so long that its copies are replaced.
+    pub is_lost: bool,
+}
+
+impl Node {
+    /// The state as views and commands show it.
+    #[must_use]
+    pub fn condition(&self) -> &'static str {
+        match self.state {
+            NodeState::Dead if self.incarnation == Incarnation(0) => "joining",
+            NodeState::Dead => "down",
+            NodeState::Draining => "draining",
+            NodeState::Live if self.standing.is_draining => "draining",
+            NodeState::Live if self.standing.is_full => "read-only",
+            NodeState::Live if self.standing.is_unavailable => "unavailable",
+            NodeState::Live => "active",
+        }
+    }
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -146,7 +240,7 @@ pub enum NodeState {
     Live,
     /// No heartbeat for longer than allowed.
     Dead,
-    /// Being removed: gets no new chunks.
+    /// An access node that is leaving the meta group.
     Draining,
 }
 

@@ -6,6 +6,8 @@ use crate::constraint::{Constraint, Generated};
 use crate::ids::{ChunkId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts};
 use crate::job::{Action, Job, Schedule};
 use crate::object::{Comment, Object, SequenceRange};
+use crate::placement::PlacementCommand;
+use crate::replicas::LogEnd;
 use crate::role::{AccessChange, ObjectName, Role};
 use crate::schema::Column;
 use crate::start::Start;
@@ -38,13 +40,15 @@ pub enum Command {
     },
     /// Adds a node to the cluster, or changes the address of one. Idempotent by (role, name).
     JoinNode(JoinNode),
-    /// Announces a new process of a node (R3). Raises the epoch of every chunk that the node leads, in the same entry.
+    /// Announces a new process of a node (R3). Raises the epoch of every chunk on the node, in the same entry.
     StartNode {
         start: Start,
         address: String,
         sql_address: Option<String>,
         shards: u16,
+        log_end: LogEnd,
     },
+    Placement(PlacementCommand),
     SetNodeState {
         node: NodeId,
         state: NodeState,

@@ -6,6 +6,7 @@ mod command;
 mod constraint;
 mod job;
 mod object;
+mod placement;
 mod refusal;
 mod role;
 mod workspace;

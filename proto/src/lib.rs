@@ -21,6 +21,7 @@ pub mod leaf;
 pub mod modifier;
 pub mod numeric;
 pub mod object;
+pub mod placement;
 pub mod refusal;
 pub mod replicas;
 pub mod role;

@@ -35,6 +35,16 @@ pub struct LogPosition {
     pub lsn: Lsn,
 }
 
+/// The state in which a starting process finds its log.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum LogEnd {
+    Whole,
+    /// The last batch is unreadable. A torn batch was never acknowledged, but a rotten one looks the same (R27).
+    Unreadable,
+    /// The disk is empty.
+    Lost,
+}
+
 impl ReplicaSet {
     /// The set of a chunk with one replica.
     #[must_use]

@@ -6,8 +6,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::placement::PlacementCommand;
+use meridian_proto::replicas::Proposal;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
-use meridian_proto::{CatalogVersion, Refusal, Ts, wire};
+use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, Ts, wire};
 use tokio::sync::oneshot;
 use tokio::time::Instant;
 use tonic::transport::Channel;
@@ -128,6 +130,31 @@ impl MetaClient {
         }
     }
 
+    /// Proposes a change of placement, and returns the catalog version that shows its outcome.
+    pub async fn place(&self, command: PlacementCommand, deadline: Instant) -> Result<CatalogVersion, Refusal> {
+        Ok(self.propose(Command::Placement(command), deadline).await?.1)
+    }
+
+    /// Asks for other in-sync sets of chunks that `node` leads (R7).
+    pub async fn propose_replicas(
+        &self,
+        node: NodeId,
+        proposals: Vec<(ChunkId, Proposal)>,
+        deadline: Instant,
+    ) -> Result<CatalogVersion, Refusal> {
+        self.place(PlacementCommand::Propose { node, proposals }, deadline).await
+    }
+
+    /// Takes a damaged copy out of the in-sync set, so that it is copied again.
+    pub async fn discard_copy(
+        &self,
+        chunk: ChunkId,
+        node: NodeId,
+        deadline: Instant,
+    ) -> Result<CatalogVersion, Refusal> {
+        self.place(PlacementCommand::DiscardCopy { chunk, node }, deadline).await
+    }
+
     /// A timestamp with the catalog version that a statement at it needs (R1).
     ///
     /// Waiting callers share one call. No caller joins a call that was sent before the caller came.
@@ -225,11 +252,24 @@ impl MetaClient {
 
     /// The status as the leader sees it; without a leader, as any member sees it.
     pub async fn status(&self, deadline: Instant) -> Result<wire::StatusResponse, Refusal> {
+        self.ask_status(wire::StatusRequest::default(), deadline).await
+    }
+
+    /// The status with the health of the chunks and their moves.
+    pub async fn placement_status(&self, deadline: Instant) -> Result<wire::StatusResponse, Refusal> {
+        self.ask_status(wire::StatusRequest { with_placement: true, ..Default::default() }, deadline).await
+    }
+
+    async fn ask_status(
+        &self,
+        request: wire::StatusRequest,
+        deadline: Instant,
+    ) -> Result<wire::StatusResponse, Refusal> {
         let mut last = None;
         let mut backoff = BACKOFF_MIN;
         loop {
             for address in self.addresses() {
-                let answer = timed(CALL_TIMEOUT, self.client(&address).status(wire::StatusRequest::default())).await;
+                let answer = timed(CALL_TIMEOUT, self.client(&address).status(request.clone())).await;
                 let status = match answer.map_err(Refusal::from_status) {
                     Ok(response) => response.into_inner(),
                     Err(denied @ Refusal::Catalog { .. }) => return Err(denied),

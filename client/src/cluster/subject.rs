@@ -9,6 +9,7 @@ use std::fmt;
 use meridian_proto::Refusal;
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::Command;
+use meridian_proto::placement::{NodeChange, PlacementCommand};
 use meridian_proto::role::BOOTSTRAP_NAME;
 use x509_certificate::X509Certificate;
 use x509_certificate::rfc3280::AttributeTypeAndValue;
@@ -73,7 +74,9 @@ impl Subject {
             (Holder::All | Holder::Access, _)
             | (Holder::Data, Some(("DataNode", _)))
             | (Holder::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => true,
-            (Holder::Client, Some(("Meta", "Status" | "InitCluster" | "Leave"))) => self.name == BOOTSTRAP_NAME,
+            (Holder::Client, Some(("Meta", "Status" | "InitCluster" | "Leave" | "Propose"))) => {
+                self.name == BOOTSTRAP_NAME
+            }
             _ => false,
         };
         self.check(is_allowed, format_args!("call {call}"))
@@ -86,8 +89,17 @@ impl Subject {
 
     /// Checks a proposal. A data node looks after its chunks, but never changes roles, privileges or users' tables.
     pub fn check_proposal(&self, command: &Command) -> Result<(), Refusal> {
+        if self.holder == Holder::Client {
+            use PlacementCommand::{AlterNode, PauseBalancing};
+            let is_allowed = matches!(
+                command,
+                Command::Placement(AlterNode { change: NodeChange::Draining(_), .. } | PauseBalancing(_))
+            );
+            return self.check(is_allowed, format_args!("make this change of the catalog"));
+        }
         let is_upkeep = match command {
             Command::StartNode { .. }
+            | Command::Placement(PlacementCommand::Propose { .. } | PlacementCommand::DiscardCopy { .. })
             | Command::ReopenChunk { .. }
             | Command::ForgetChunks { .. }
             | Command::AllocateChunks { .. }

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use imbl::ordmap::DiffItem;
+use imbl::{OrdMap, OrdSet};
 use meridian_proto::catalog::{
     CatalogDelta, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, Noun, NounKey, PlacementGroup, Table,
 };
@@ -19,11 +21,13 @@ pub struct CatalogView {
     tables: Arc<BTreeMap<TableId, Arc<Table>>>,
     names: Arc<HashMap<(String, String), TableId>>,
     groups: Arc<BTreeMap<GroupId, Arc<PlacementGroup>>>,
-    /// By table, slot and start, so that a table's chunks are one range.
-    chunks: Arc<BTreeMap<Cell, Arc<Chunk>>>,
-    cells: Arc<HashMap<ChunkId, Cell>>,
+    /// By table, slot and start, so that a table's chunks are one range. A change of these persistent maps copies
+    /// one path of their trees.
+    chunks: OrdMap<Cell, Arc<Chunk>>,
+    chunks_by_id: OrdMap<ChunkId, Arc<Chunk>>,
+    copies: OrdSet<(NodeId, ChunkId)>,
     /// Dropped chunks. They are asked only for their decisions (R14).
-    dropping: Arc<BTreeMap<ChunkId, Arc<Chunk>>>,
+    dropping: OrdMap<ChunkId, Arc<Chunk>>,
     nodes: Arc<BTreeMap<NodeId, Arc<Node>>>,
     settings: Arc<BTreeMap<String, String>>,
     /// Sequences, views and schemas, by oid.
@@ -67,7 +71,21 @@ impl CatalogView {
 
     #[must_use]
     pub fn chunk(&self, id: ChunkId) -> Option<&Arc<Chunk>> {
-        self.chunks.get(self.cells.get(&id)?)
+        self.chunks_by_id.get(&id)
+    }
+
+    /// Chunks that are new or differ from those of `older`, dropped ones included. Shared parts of the views are skipped.
+    pub fn changed_chunks<'a>(&'a self, older: &'a Self) -> impl Iterator<Item = &'a Arc<Chunk>> {
+        let differences = older.chunks_by_id.diff(&self.chunks_by_id).chain(older.dropping.diff(&self.dropping));
+        differences.filter_map(|difference| match difference {
+            DiffItem::Add(_, chunk) | DiffItem::Update { new: (_, chunk), .. } => Some(chunk),
+            DiffItem::Remove(..) => None,
+        })
+    }
+
+    /// The chunks of which a node has a copy, by id.
+    pub fn chunks_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<Chunk>> {
+        self.copies.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.chunk(*id))
     }
 
     /// A dropped chunk, until all participants know its decisions.
@@ -198,9 +216,16 @@ impl CatalogView {
     /// The primary of a chunk and the shard on which the chunk lies there.
     #[must_use]
     pub fn shard_of(&self, chunk: &Chunk) -> Option<(NodeId, ShardId)> {
-        let node = self.node(chunk.primary)?;
+        Some((chunk.primary, self.shard_on(chunk, chunk.primary)?))
+    }
+
+    /// The shard on which a node keeps its copy of a chunk.
+    #[must_use]
+    pub fn shard_on(&self, chunk: &Chunk, node: NodeId) -> Option<ShardId> {
+        let shards = self.node(node)?.shards;
         let group = self.table(chunk.table)?.group;
-        (node.shards > 0).then(|| (node.id, shard_of(group, chunk.slot, chunk.shard_turn, node.shards)))
+        let origin = self.group(group).map_or(group, |group| group.origin);
+        (shards > 0).then(|| shard_of(origin, chunk.slot, chunk.shard_turn, shards))
     }
 
     /// The view after a change.
@@ -236,12 +261,13 @@ impl CatalogView {
                 Arc::make_mut(&mut self.groups).remove(id);
             }
             NounKey::Chunk(id) => {
-                if let Some(cell) = Arc::make_mut(&mut self.cells).remove(id) {
-                    Arc::make_mut(&mut self.chunks).remove(&cell);
+                if let Some(chunk) = self.chunks_by_id.remove(id) {
+                    self.chunks.remove(&cell_of(&chunk));
+                    for node in chunk.nodes() {
+                        self.copies.remove(&(node, *id));
+                    }
                 }
-                if self.dropping.contains_key(id) {
-                    Arc::make_mut(&mut self.dropping).remove(id);
-                }
+                self.dropping.remove(id);
             }
             NounKey::Node(id) => {
                 Arc::make_mut(&mut self.nodes).remove(id);
@@ -280,12 +306,13 @@ impl CatalogView {
                 Arc::make_mut(&mut self.groups).insert(group.id, Arc::new(group.clone()));
             }
             Noun::Chunk(chunk) if chunk.state == ChunkState::Dropping => {
-                Arc::make_mut(&mut self.dropping).insert(chunk.id, Arc::new(chunk.clone()));
+                self.dropping.insert(chunk.id, Arc::new(chunk.clone()));
             }
             Noun::Chunk(chunk) => {
-                let cell = Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start };
-                Arc::make_mut(&mut self.cells).insert(chunk.id, cell);
-                Arc::make_mut(&mut self.chunks).insert(cell, Arc::new(chunk.clone()));
+                let shared = Arc::new(chunk.clone());
+                self.copies.extend(chunk.nodes().map(|node| (node, chunk.id)));
+                self.chunks_by_id.insert(chunk.id, Arc::clone(&shared));
+                self.chunks.insert(cell_of(chunk), shared);
             }
             Noun::Node(node) => {
                 Arc::make_mut(&mut self.nodes).insert(node.id, Arc::new(node.clone()));
@@ -315,6 +342,10 @@ impl CatalogView {
     }
 }
 
+fn cell_of(chunk: &Chunk) -> Cell {
+    Cell { table: chunk.table, slot: chunk.slot, start: chunk.range.start }
+}
+
 #[cfg(test)]
 mod tests {
     use meridian_proto::catalog::Setting;
@@ -333,6 +364,9 @@ mod tests {
             primary: NodeId(2),
             in_sync: vec![NodeId(2)],
             followers: vec![],
+            suspects: vec![],
+            wanted: vec![NodeId(2)],
+            operation: None,
             state: ChunkState::Active,
             shard_turn: 0,
         })

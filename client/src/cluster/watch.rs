@@ -78,9 +78,16 @@ async fn follow_member(meta: &MetaClient, address: &str, sender: &watch::Sender<
             return;
         }
     };
+    let mut pieces = wire::CatalogDelta::default();
     loop {
         match stream.message().await {
-            Ok(Some(delta)) => {
+            Ok(Some(piece)) => {
+                pieces.changed.extend(piece.changed);
+                pieces.removed.extend(piece.removed);
+                if piece.is_continued {
+                    continue;
+                }
+                let delta = wire::CatalogDelta { from: piece.from, to: piece.to, ..std::mem::take(&mut pieces) };
                 if let Err(error) = apply(delta, sender) {
                     warn!(address, %error, "catalog change not usable, asking again");
                     return;

@@ -3,7 +3,7 @@
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::{
     CatalogDelta, Cell, Chunk, ChunkState, Hypertable, Node, NodeRole, NodeState, Noun, NounKey, PastInterval,
-    PlacementGroup, Setting, SpaceDimension, Table, TableKind,
+    PlacementGroup, Setting, SpaceDimension, Standing, Table, TableKind,
 };
 use crate::compression::{Compression, OrderBy};
 use crate::ids::{
@@ -226,6 +226,9 @@ impl From<PlacementGroup> for wire::PlacementGroup {
         Self {
             id: group.id.0,
             key: group.key,
+            origin: if group.origin == group.id { 0 } else { group.origin.0 },
+            detached: raw_nodes(group.detached),
+            blocked: raw_nodes(group.blocked),
             replication_factor: group.replication_factor.into(),
             slots: group.slots.into_iter().map(|nodes| wire::NodeIds { ids: raw_nodes(nodes) }).collect(),
         }
@@ -239,6 +242,9 @@ impl TryFrom<wire::PlacementGroup> for PlacementGroup {
         Ok(Self {
             id: GroupId(wire.id),
             key: wire.key,
+            origin: GroupId(if wire.origin == 0 { wire.id } else { wire.origin }),
+            detached: node_ids(wire.detached),
+            blocked: node_ids(wire.blocked),
             replication_factor: narrow(wire.replication_factor, "replication factor")?,
             slots: wire.slots.into_iter().map(|nodes| node_ids(nodes.ids)).collect(),
         })
@@ -273,6 +279,9 @@ impl From<Chunk> for wire::Chunk {
             end: chunk.range.end.0,
             epoch: chunk.epoch.0,
             primary: chunk.primary.0,
+            wanted: if chunk.wanted == chunk.in_sync { Vec::new() } else { raw_nodes(chunk.wanted) },
+            suspects: raw_nodes(chunk.suspects),
+            operation: chunk.operation,
             in_sync: raw_nodes(chunk.in_sync),
             followers: raw_nodes(chunk.followers),
             state: wire::ChunkState::from(chunk.state).into(),
@@ -296,6 +305,9 @@ impl TryFrom<wire::Chunk> for Chunk {
             range: TimeRange { start: TimeUs(wire.start), end: TimeUs(wire.end) },
             epoch: Epoch(wire.epoch),
             primary: NodeId(wire.primary),
+            wanted: node_ids(if wire.wanted.is_empty() { wire.in_sync.clone() } else { wire.wanted }),
+            suspects: node_ids(wire.suspects),
+            operation: wire.operation,
             in_sync: node_ids(wire.in_sync),
             followers: node_ids(wire.followers),
             state: chunk_state(wire.state)?,
@@ -367,6 +379,11 @@ impl From<Node> for wire::Node {
             incarnation: node.incarnation.0,
             shards: node.shards.into(),
             state: wire::NodeState::from(node.state).into(),
+            zone: node.standing.zone,
+            is_draining: node.standing.is_draining,
+            is_unavailable: node.standing.is_unavailable,
+            is_full: node.standing.is_full,
+            is_lost: node.standing.is_lost,
         }
     }
 }
@@ -384,6 +401,13 @@ impl TryFrom<wire::Node> for Node {
             incarnation: Incarnation(wire.incarnation),
             shards: narrow(wire.shards, "shard count")?,
             state: node_state(wire.state)?,
+            standing: Standing {
+                zone: wire.zone,
+                is_draining: wire.is_draining,
+                is_unavailable: wire.is_unavailable,
+                is_full: wire.is_full,
+                is_lost: wire.is_lost,
+            },
         })
     }
 }
@@ -488,7 +512,13 @@ impl TryFrom<wire::NounKey> for NounKey {
 
 impl From<CatalogDelta> for wire::CatalogDelta {
     fn from(delta: CatalogDelta) -> Self {
-        Self { from: delta.from.0, to: delta.to.0, changed: into_all(delta.changed), removed: into_all(delta.removed) }
+        Self {
+            from: delta.from.0,
+            to: delta.to.0,
+            changed: into_all(delta.changed),
+            removed: into_all(delta.removed),
+            is_continued: false,
+        }
     }
 }
 
@@ -605,6 +635,7 @@ mod tests {
             incarnation: Incarnation(9),
             shards: 2,
             state: NodeState::Draining,
+            standing: Standing { zone: "a".into(), is_full: true, ..Standing::default() },
         };
         let access =
             Node { role: NodeRole::Access, sql_address: Some("a:1".into()), state: NodeState::Dead, ..node.clone() };
@@ -618,6 +649,9 @@ mod tests {
             primary: NodeId(4),
             in_sync: vec![NodeId(4), NodeId(5)],
             followers: vec![NodeId(6)],
+            suspects: vec![NodeId(5)],
+            wanted: vec![NodeId(6), NodeId(4)],
+            operation: Some("move".into()),
             state: ChunkState::Active,
             shard_turn: 3,
         };
@@ -628,6 +662,9 @@ mod tests {
             Noun::Group(PlacementGroup {
                 id: GroupId(3),
                 key: "text:16".into(),
+                origin: GroupId(2),
+                detached: vec![NodeId(7)],
+                blocked: vec![NodeId(6)],
                 replication_factor: 2,
                 slots: vec![vec![NodeId(4), NodeId(5)], vec![], vec![NodeId(5)]],
             }),

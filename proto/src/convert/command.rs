@@ -9,6 +9,7 @@ use crate::ids::{
     ChunkId, Epoch, GroupId, Incarnation, JobId, NodeId, ProducerId, RoleId, SchemaVersion, StartMark, TableId, Ts,
 };
 use crate::object::SequenceRange;
+use crate::replicas::LogEnd;
 use crate::start::{PastStart, Start};
 use crate::time::TimeUs;
 use crate::wire;
@@ -43,6 +44,27 @@ impl From<wire::Start> for Start {
             incarnation: Incarnation(wire.incarnation),
             mark: StartMark(wire.mark),
             before: wire.before.into_iter().map(Into::into).collect(),
+        }
+    }
+}
+
+impl From<LogEnd> for wire::start_node::LogEnd {
+    fn from(end: LogEnd) -> Self {
+        match end {
+            LogEnd::Whole => Self::Whole,
+            LogEnd::Unreadable => Self::Unreadable,
+            LogEnd::Lost => Self::Lost,
+        }
+    }
+}
+
+impl From<wire::start_node::LogEnd> for LogEnd {
+    fn from(end: wire::start_node::LogEnd) -> Self {
+        use wire::start_node::LogEnd as Wire;
+        match end {
+            Wire::Whole => Self::Whole,
+            Wire::Unreadable => Self::Unreadable,
+            Wire::Lost => Self::Lost,
         }
     }
 }
@@ -196,7 +218,7 @@ impl From<Command> for wire::Command {
                 Wire::AllocateChunks(wire::AllocateChunks { cells: into_all(cells), takes_turns })
             }
             Command::JoinNode(join) => Wire::JoinNode(join.into()),
-            Command::StartNode { start, address, sql_address, shards } => Wire::StartNode(wire::StartNode {
+            Command::StartNode { start, address, sql_address, shards, log_end } => Wire::StartNode(wire::StartNode {
                 node: start.node.0,
                 incarnation: start.incarnation.0,
                 address,
@@ -204,7 +226,9 @@ impl From<Command> for wire::Command {
                 shards: shards.into(),
                 mark: start.mark.0,
                 before: into_all(start.before),
+                log_end: wire::start_node::LogEnd::from(log_end).into(),
             }),
+            Command::Placement(command) => Wire::Placement(command.into()),
             Command::SetNodeState { node, state } => {
                 Wire::SetNodeState(wire::SetNodeState { node: node.0, state: wire::NodeState::from(state).into() })
             }
@@ -278,7 +302,9 @@ impl TryFrom<wire::Command> for Command {
                 Self::AllocateChunks { cells: convert_all(allocate.cells)?, takes_turns: allocate.takes_turns }
             }
             Wire::JoinNode(join) => Self::JoinNode(join.try_into()?),
+            Wire::Placement(command) => Self::Placement(command.try_into()?),
             Wire::StartNode(start) => Self::StartNode {
+                log_end: start.log_end().into(),
                 start: Start {
                     node: NodeId(start.node),
                     incarnation: Incarnation(start.incarnation),
@@ -467,6 +493,7 @@ mod tests {
                 address: "a:1".into(),
                 sql_address: None,
                 shards: 3,
+                log_end: LogEnd::Unreadable,
             },
             Command::SetNodeState { node: NodeId(1), state: NodeState::Dead },
             Command::RemoveNode { node: NodeId(1) },

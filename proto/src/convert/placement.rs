@@ -1,0 +1,163 @@
+//! Commands of placement.
+
+use super::{ConvertError, into_all, narrow, required};
+use crate::ids::{ChunkId, Epoch, GroupId, NodeId};
+use crate::placement::{ChunkStep, MoveChunk, NodeChange, PlacementCommand, TableChange};
+use crate::replicas::Proposal;
+use crate::wire::placement_command as message;
+use crate::wire::{self, placement_command::Command as Wire};
+
+impl From<PlacementCommand> for wire::PlacementCommand {
+    fn from(command: PlacementCommand) -> Self {
+        let command = match command {
+            PlacementCommand::Propose { node, proposals } => {
+                Wire::Propose(message::Propose { node: node.0, proposals: into_all(proposals) })
+            }
+            PlacementCommand::DiscardCopy { chunk, node } => {
+                Wire::DiscardCopy(message::DiscardCopy { chunk: chunk.0, node: node.0 })
+            }
+            PlacementCommand::LoseNodes { nodes, doubtful } => {
+                Wire::LoseNodes(message::LoseNodes { nodes: into_all(nodes), doubtful: into_all(doubtful) })
+            }
+            PlacementCommand::Steer(steps) => Wire::Steer(message::Steer { steps: into_all(steps) }),
+            PlacementCommand::PlaceSlots { group, slots } => {
+                let slots = slots.into_iter().map(|nodes| wire::NodeIds { ids: into_all(nodes) }).collect();
+                Wire::PlaceSlots(message::PlaceSlots { group: group.0, slots })
+            }
+            PlacementCommand::AlterNode { node, change } => {
+                Wire::AlterNode(message::AlterNode { node: node.0, change: Some(change.into()) })
+            }
+            PlacementCommand::ReplaceNode { node } => Wire::ReplaceNode(node.0),
+            PlacementCommand::DeleteNode { node, force } => {
+                Wire::DeleteNode(message::DeleteNode { node: node.0, force })
+            }
+            PlacementCommand::AlterTables { tables, change, force } => {
+                Wire::AlterTables(message::AlterTables { tables: into_all(tables), change: Some(change.into()), force })
+            }
+            PlacementCommand::MoveChunk(asked) => Wire::MoveChunk(message::MoveChunk {
+                chunk: asked.chunk.0,
+                source: asked.source.0,
+                destination: asked.destination.0,
+                keeps_source: asked.keeps_source,
+                operation: asked.operation,
+            }),
+            PlacementCommand::CancelMove { operation } => Wire::CancelMove(operation),
+            PlacementCommand::PauseBalancing(is_paused) => Wire::PauseBalancing(is_paused),
+        };
+        Self { command: Some(command) }
+    }
+}
+
+impl TryFrom<wire::PlacementCommand> for PlacementCommand {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::PlacementCommand) -> Result<Self, ConvertError> {
+        Ok(match required(wire.command, "placement command")? {
+            Wire::Propose(asked) => Self::Propose { node: NodeId(asked.node), proposals: into_all(asked.proposals) },
+            Wire::DiscardCopy(copy) => Self::DiscardCopy { chunk: ChunkId(copy.chunk), node: NodeId(copy.node) },
+            Wire::LoseNodes(lose) => Self::LoseNodes { nodes: into_all(lose.nodes), doubtful: into_all(lose.doubtful) },
+            Wire::Steer(steer) => Self::Steer(into_all(steer.steps)),
+            Wire::PlaceSlots(place) => Self::PlaceSlots {
+                group: GroupId(place.group),
+                slots: place.slots.into_iter().map(|nodes| into_all(nodes.ids)).collect(),
+            },
+            Wire::AlterNode(alter) => {
+                Self::AlterNode { node: NodeId(alter.node), change: required(alter.change, "change of a node")?.into() }
+            }
+            Wire::ReplaceNode(node) => Self::ReplaceNode { node: NodeId(node) },
+            Wire::DeleteNode(delete) => Self::DeleteNode { node: NodeId(delete.node), force: delete.force },
+            Wire::AlterTables(alter) => Self::AlterTables {
+                tables: into_all(alter.tables),
+                change: required(alter.change, "change of a placement")?.try_into()?,
+                force: alter.force,
+            },
+            Wire::MoveChunk(asked) => Self::MoveChunk(MoveChunk {
+                chunk: ChunkId(asked.chunk),
+                source: NodeId(asked.source),
+                destination: NodeId(asked.destination),
+                keeps_source: asked.keeps_source,
+                operation: asked.operation,
+            }),
+            Wire::CancelMove(operation) => Self::CancelMove { operation },
+            Wire::PauseBalancing(is_paused) => Self::PauseBalancing(is_paused),
+        })
+    }
+}
+
+impl From<(ChunkId, Proposal)> for message::Proposal {
+    fn from((chunk, Proposal { epoch, in_sync, is_aligned }): (ChunkId, Proposal)) -> Self {
+        Self { chunk: chunk.0, epoch: epoch.0, in_sync: into_all(in_sync), is_aligned }
+    }
+}
+
+impl From<message::Proposal> for (ChunkId, Proposal) {
+    fn from(message::Proposal { chunk, epoch, in_sync, is_aligned }: message::Proposal) -> Self {
+        (ChunkId(chunk), Proposal { epoch: Epoch(epoch), in_sync: into_all(in_sync), is_aligned })
+    }
+}
+
+impl From<ChunkStep> for message::ChunkStep {
+    fn from(step: ChunkStep) -> Self {
+        Self { chunk: step.chunk.0, epoch: step.epoch.0, primary: step.primary.0, wanted: into_all(step.wanted) }
+    }
+}
+
+impl From<message::ChunkStep> for ChunkStep {
+    fn from(message::ChunkStep { chunk, epoch, primary, wanted }: message::ChunkStep) -> Self {
+        Self { chunk: ChunkId(chunk), epoch: Epoch(epoch), primary: NodeId(primary), wanted: into_all(wanted) }
+    }
+}
+
+impl From<NodeChange> for message::alter_node::Change {
+    fn from(change: NodeChange) -> Self {
+        match change {
+            NodeChange::Address(address) => Self::Address(address),
+            NodeChange::Zone(zone) => Self::Zone(zone),
+            NodeChange::Draining(is) => Self::Draining(is),
+            NodeChange::Unavailable(is) => Self::Unavailable(is),
+            NodeChange::Full(is) => Self::Full(is),
+            NodeChange::Lost(is) => Self::Lost(is),
+        }
+    }
+}
+
+impl From<message::alter_node::Change> for NodeChange {
+    fn from(change: message::alter_node::Change) -> Self {
+        use message::alter_node::Change;
+        match change {
+            Change::Address(address) => Self::Address(address),
+            Change::Zone(zone) => Self::Zone(zone),
+            Change::Draining(is) => Self::Draining(is),
+            Change::Unavailable(is) => Self::Unavailable(is),
+            Change::Full(is) => Self::Full(is),
+            Change::Lost(is) => Self::Lost(is),
+        }
+    }
+}
+
+impl From<TableChange> for message::alter_tables::Change {
+    fn from(change: TableChange) -> Self {
+        match change {
+            TableChange::ReplicationFactor(factor) => Self::ReplicationFactor(factor.into()),
+            TableChange::Attach(node) => Self::Attach(node.0),
+            TableChange::Detach(node) => Self::Detach(node.0),
+            TableChange::Block(node) => Self::Block(node.0),
+            TableChange::Allow(node) => Self::Allow(node.0),
+        }
+    }
+}
+
+impl TryFrom<message::alter_tables::Change> for TableChange {
+    type Error = ConvertError;
+
+    fn try_from(change: message::alter_tables::Change) -> Result<Self, ConvertError> {
+        use message::alter_tables::Change;
+        Ok(match change {
+            Change::ReplicationFactor(factor) => Self::ReplicationFactor(narrow(factor, "replication factor")?),
+            Change::Attach(node) => Self::Attach(NodeId(node)),
+            Change::Detach(node) => Self::Detach(NodeId(node)),
+            Change::Block(node) => Self::Block(NodeId(node)),
+            Change::Allow(node) => Self::Allow(NodeId(node)),
+        })
+    }
+}

@@ -1,0 +1,95 @@
+//! Commands that change where the copies of chunks lie.
+
+use crate::ids::{ChunkId, Epoch, GroupId, NodeId, TableId};
+use crate::replicas::Proposal;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum PlacementCommand {
+    /// A primary's requests for other in-sync sets (R7). Stale ones are skipped.
+    Propose {
+        node: NodeId,
+        proposals: Vec<(ChunkId, Proposal)>,
+    },
+    /// Makes a damaged copy a follower. Refused unless a sound copy remains.
+    DiscardCopy {
+        chunk: ChunkId,
+        node: NodeId,
+    },
+    /// Marks nodes as dead and fails over all their chunks.
+    LoseNodes {
+        nodes: Vec<NodeId>,
+        /// Nodes whose last heartbeat is late. They may be dead too, so no chunk is left to them alone.
+        doubtful: Vec<NodeId>,
+    },
+    /// Steps of the leader's plan. Stale ones are skipped.
+    Steer(Vec<ChunkStep>),
+    PlaceSlots {
+        group: GroupId,
+        slots: Vec<Vec<NodeId>>,
+    },
+    AlterNode {
+        node: NodeId,
+        change: NodeChange,
+    },
+    /// Gives the name and the slots of a dead data node to a new, empty one, and answers its id.
+    ReplaceNode {
+        node: NodeId,
+    },
+    /// Removes a data node. With `force` it may have copies, as long as each chunk keeps another one.
+    DeleteNode {
+        node: NodeId,
+        force: bool,
+    },
+    /// Changes the placement of all of these hypertables, or of none.
+    AlterTables {
+        tables: Vec<TableId>,
+        change: TableChange,
+        force: bool,
+    },
+    MoveChunk(MoveChunk),
+    /// Ends a move or copy where it stands.
+    CancelMove {
+        operation: String,
+    },
+    /// Stops or resumes moves that only even out the nodes.
+    PauseBalancing(bool),
+}
+
+/// The next primary and wanted nodes of a chunk that is still in `epoch`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ChunkStep {
+    pub chunk: ChunkId,
+    pub epoch: Epoch,
+    pub primary: NodeId,
+    pub wanted: Vec<NodeId>,
+}
+
+/// A change of a data node's address or [`Standing`](crate::catalog::Standing).
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum NodeChange {
+    Address(String),
+    Zone(String),
+    Draining(bool),
+    Unavailable(bool),
+    Full(bool),
+    Lost(bool),
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum TableChange {
+    ReplicationFactor(u16),
+    Attach(NodeId),
+    Detach(NodeId),
+    Block(NodeId),
+    Allow(NodeId),
+}
+
+/// `move_chunk` or `copy_chunk`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct MoveChunk {
+    pub chunk: ChunkId,
+    pub source: NodeId,
+    pub destination: NodeId,
+    pub keeps_source: bool,
+    pub operation: String,
+}
