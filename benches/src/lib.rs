@@ -4,7 +4,7 @@
 //! and reads at the same time. `planning` measures the phases of a small statement, and `process` an idle node.
 //! `drivers` has the messages of drivers, and `changes` measures single rows, DELETE and a long COPY.
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
-//! `sdk` loads and reads over gRPC.
+//! `sdk` loads and reads over gRPC. `catalog` measures the catalog of a large cluster.
 
 pub mod digest;
 pub mod report;
@@ -21,5 +21,7 @@ pub mod queries;
 pub mod reader;
 pub mod sdk;
 
+#[cfg(feature = "catalog")]
+pub mod catalog;
 #[cfg(feature = "engine")]
 pub mod engine;

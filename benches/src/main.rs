@@ -105,6 +105,17 @@ enum Command {
         #[arg(long, default_value_t = 500)]
         runs: usize,
     },
+    /// Loses a node in the catalog of a large cluster, plans the repair, and saves an image.
+    #[cfg(feature = "catalog")]
+    Catalog {
+        #[arg(long, default_value_t = 1000)]
+        nodes: u64,
+        #[arg(long, default_value_t = 1_000_000)]
+        chunks: u32,
+        /// Print the figures as JSON.
+        #[arg(long)]
+        json: bool,
+    },
     /// Bytes a value and GB/s of every encoding of the engine, beside zstd, Gorilla and pco.
     #[cfg(feature = "engine")]
     Codecs {
@@ -304,6 +315,8 @@ async fn run(command: Command) -> Result<(), Error> {
             let time = Duration::from_millis(milliseconds.max(1));
             report::print(&engine::wal::run(&disk.folder, batch_rows, time)?, disk.json);
         }
+        #[cfg(feature = "catalog")]
+        Command::Catalog { nodes, chunks, json } => report::print(&benches::catalog::run(nodes, chunks)?, json),
         #[cfg(feature = "engine")]
         Command::Shard { disk, shape } => {
             report::print(&engine::shard::run(&disk.folder, shape.workload())?, disk.json);

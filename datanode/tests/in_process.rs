@@ -14,6 +14,7 @@ use meridian_client::cluster::{PlanObject, ScanPart};
 use meridian_datanode::{DataNode, DataNodeError};
 use meridian_fragment::{SharedFragment, check_allowed};
 use meridian_proto::command::Command;
+use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::Start;
 use meridian_proto::wire::SealState;
 use meridian_proto::{Incarnation, NodeId, Refusal, Ts, WIRE_VERSION, wire};
@@ -367,6 +368,7 @@ async fn a_node_that_was_started_elsewhere_or_removed_cannot_go_on() {
         address: "127.0.0.1:9".to_owned(),
         sql_address: None,
         shards: 1,
+        log_end: LogEnd::Whole,
     };
     lab.propose(start).await;
     let reason = tokio::time::timeout(Duration::from_secs(20), failed).await.unwrap();

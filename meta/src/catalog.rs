@@ -2,18 +2,23 @@
 //! same order, and so has the same catalog. Applying is therefore synchronous, total and pure. A refused command is an
 //! ordinary answer.
 
+mod attachments;
 mod chunks;
 mod compression;
 mod constraints;
+mod data_nodes;
 mod dimensions;
 mod groups;
 mod history;
 mod hypertables;
 pub mod image;
 mod jobs;
+mod moves;
 mod nodes;
 mod objects;
+pub mod plan;
 mod proposals;
+mod replicas;
 mod roles;
 mod settings;
 mod tables;
@@ -26,12 +31,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 pub use history::History;
+use imbl::{OrdMap, OrdSet};
 use meridian_proto::catalog::{
     CatalogDelta, Cell, Chunk, ChunkState, Node, NodeRole, Noun, NounKey, PlacementGroup, Setting, Table,
 };
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::job::{FIRST_JOB, Job};
 use meridian_proto::object::{Comment, Object};
+use meridian_proto::placement::PlacementCommand;
 use meridian_proto::role::{Access, Role};
 use meridian_proto::workspace::Workspace;
 use meridian_proto::{
@@ -41,10 +48,13 @@ use proposals::Proposals;
 pub use proposals::{Answer, Proposal};
 pub use settings::REPLICATION_FACTOR_DEFAULT;
 
+/// Largest catalog that debug builds validate after every command.
+const VALIDATED_CHUNKS_MAX: usize = 10_000;
+
 /// The result of a command.
 pub type Outcome = Result<Reply, Refusal>;
 
-/// The catalog's state. Clones share its objects, so a clone copies only pointers.
+/// The catalog's state. Clones share its objects, and whole maps of chunks.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Catalog {
     version: CatalogVersion,
@@ -53,10 +63,12 @@ pub struct Catalog {
     /// Tables by SQL schema and name.
     names: BTreeMap<(String, String), TableId>,
     groups: BTreeMap<GroupId, Arc<PlacementGroup>>,
-    chunks: BTreeMap<ChunkId, Arc<Chunk>>,
-    cells: BTreeMap<Cell, ChunkId>,
+    chunks: OrdMap<ChunkId, Arc<Chunk>>,
+    cells: OrdMap<Cell, ChunkId>,
     /// Dropped chunks. Other nodes may still ask for their decisions (R14).
-    dropping: BTreeMap<ChunkId, Arc<Chunk>>,
+    dropping: OrdMap<ChunkId, Arc<Chunk>>,
+    /// The copies of all chunks, dropped ones included, by node.
+    copies: OrdSet<(NodeId, ChunkId)>,
     nodes: BTreeMap<NodeId, Arc<Node>>,
     /// Mark of each node's last start, if the start had one.
     marks: BTreeMap<NodeId, StartMark>,
@@ -123,7 +135,9 @@ impl Catalog {
             self.version = version;
         }
         self.changed.extend(changed_before);
-        debug_assert_eq!(self.validate(), Ok(()));
+        if self.chunks.len() <= VALIDATED_CHUNKS_MAX {
+            debug_assert_eq!(self.validate(), Ok(()));
+        }
         outcome
     }
 
@@ -169,9 +183,10 @@ impl Catalog {
             Command::ChangeDimensions(change) => self.change_dimensions(change),
             Command::AllocateChunks { cells, takes_turns } => self.allocate_chunks(&cells, takes_turns),
             Command::JoinNode(join) => self.join_node(join),
-            Command::StartNode { start, address, sql_address, shards } => {
-                self.start_node(&start, nodes::Announcement { address, sql_address, shards })
+            Command::StartNode { start, address, sql_address, shards, log_end } => {
+                self.start_node(&start, nodes::Announcement { address, sql_address, shards, log_end })
             }
+            Command::Placement(command) => self.apply_placement(command),
             Command::SetNodeState { node, state } => self.set_node_state(node, state),
             Command::RemoveNode { node } => self.remove_node(node),
             Command::SetSetting { name, value } => self.set_setting(name, value),
@@ -211,6 +226,26 @@ impl Catalog {
                 Err(Refusal::Protocol("a batch within a batch".to_owned()))
             }
         }
+    }
+
+    fn apply_placement(&mut self, command: PlacementCommand) -> Outcome {
+        match command {
+            PlacementCommand::Propose { node, proposals } => self.grant_proposals(node, &proposals),
+            PlacementCommand::DiscardCopy { chunk, node } => self.discard_copy(chunk, node)?,
+            PlacementCommand::LoseNodes { nodes, doubtful } => self.lose_nodes(&nodes, &doubtful),
+            PlacementCommand::Steer(steps) => steps.into_iter().for_each(|step| self.steer(step)),
+            PlacementCommand::PlaceSlots { group, slots } => self.place_slots(group, slots),
+            PlacementCommand::AlterNode { node, change } => self.alter_node(node, change)?,
+            PlacementCommand::ReplaceNode { node } => return self.replace_node(node).map(Reply::Node),
+            PlacementCommand::DeleteNode { node, force } => self.delete_node(node, force)?,
+            PlacementCommand::AlterTables { tables, change, force } => self.alter_placement(&tables, change, force)?,
+            PlacementCommand::MoveChunk(asked) => self.move_chunk(asked)?,
+            PlacementCommand::CancelMove { operation } => self.cancel_move(&operation)?,
+            PlacementCommand::PauseBalancing(is_paused) => {
+                return self.set_setting(plan::BALANCING.to_owned(), is_paused.then(|| "paused".to_owned()));
+            }
+        }
+        Ok(Reply::Done)
     }
 
     fn extend_oracle(&mut self, upto: Ts) -> Outcome {
@@ -256,6 +291,20 @@ impl Catalog {
         self.chunks.values()
     }
 
+    /// The chunks of which a node has a copy, dropped ones included.
+    pub fn chunks_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<Chunk>> {
+        self.copies.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.any_chunk(*id))
+    }
+
+    fn any_chunk(&self, id: ChunkId) -> Option<&Arc<Chunk>> {
+        self.chunks.get(&id).or_else(|| self.dropping.get(&id))
+    }
+
+    #[must_use]
+    pub fn table(&self, id: TableId) -> Option<&Arc<Table>> {
+        self.tables.get(&id)
+    }
+
     #[must_use]
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str)
@@ -267,7 +316,7 @@ impl Catalog {
         Some(match key {
             NounKey::Table(id) => Noun::Table(Table::clone(self.tables.get(id)?)),
             NounKey::Group(id) => Noun::Group(PlacementGroup::clone(self.groups.get(id)?)),
-            NounKey::Chunk(id) => Noun::Chunk(Chunk::clone(self.chunks.get(id).or_else(|| self.dropping.get(id))?)),
+            NounKey::Chunk(id) => Noun::Chunk(Chunk::clone(self.any_chunk(*id)?)),
             NounKey::Node(id) => Noun::Node(Node::clone(self.nodes.get(id)?)),
             NounKey::Setting(name) => {
                 Noun::Setting(Setting { name: name.clone(), value: self.settings.get(name)?.clone() })
@@ -284,8 +333,13 @@ impl Catalog {
     /// The whole catalog as a change from nothing.
     #[must_use]
     pub fn whole(&self) -> CatalogDelta {
+        CatalogDelta { from: CatalogVersion(0), to: self.version, changed: self.nouns().collect(), removed: Vec::new() }
+    }
+
+    /// All objects, copied one by one.
+    pub fn nouns(&self) -> impl Iterator<Item = Noun> + Send + '_ {
         let settings = self.settings.iter();
-        let changed = (self.groups.values().map(|group| Noun::Group(PlacementGroup::clone(group))))
+        (self.groups.values().map(|group| Noun::Group(PlacementGroup::clone(group))))
             .chain(self.nodes.values().map(|node| Noun::Node(Node::clone(node))))
             .chain(self.tables.values().map(|table| Noun::Table(Table::clone(table))))
             .chain(self.chunks.values().chain(self.dropping.values()).map(|chunk| Noun::Chunk(Chunk::clone(chunk))))
@@ -296,8 +350,6 @@ impl Catalog {
             .chain(self.workspaces.values().map(|workspace| Noun::Workspace(Workspace::clone(workspace))))
             .chain(self.comments.values().map(|comment| Noun::Comment(Comment::clone(comment))))
             .chain(self.jobs.values().map(|job| Noun::Job(Job::clone(job))))
-            .collect();
-        CatalogDelta { from: CatalogVersion(0), to: self.version, changed, removed: Vec::new() }
     }
 
     /// Keys of the objects that were created, changed or removed since the last call.
@@ -330,12 +382,21 @@ impl Catalog {
 
     fn put_chunk(&mut self, chunk: Chunk) {
         self.changed.insert(NounKey::Chunk(chunk.id));
-        if chunk.state == ChunkState::Dropping {
-            self.dropping.insert(chunk.id, Arc::new(chunk));
-            return;
+        let (id, chunk) = (chunk.id, Arc::new(chunk));
+        let before = match chunk.state {
+            ChunkState::Active => self.chunks.insert(id, Arc::clone(&chunk)),
+            ChunkState::Dropping => self.dropping.insert(id, Arc::clone(&chunk)),
+        };
+        // A failover changes neither index, so unchanged entries are not written.
+        if chunk.state == ChunkState::Active && before.as_deref().map(chunk_cell) != Some(chunk_cell(&chunk)) {
+            self.cells.insert(chunk_cell(&chunk), id);
         }
-        self.cells.insert(chunk_cell(&chunk), chunk.id);
-        self.chunks.insert(chunk.id, Arc::new(chunk));
+        for node in before.iter().flat_map(|before| before.nodes()).filter(|node| !chunk.lists(*node)) {
+            self.copies.remove(&(node, id));
+        }
+        for node in chunk.nodes().filter(|node| before.as_ref().is_none_or(|before| !before.lists(*node))) {
+            self.copies.insert((node, id));
+        }
     }
 
     fn put_node(&mut self, node: Node) {

@@ -64,6 +64,16 @@ pub fn promote(set: &ReplicaSet, live: &BTreeMap<NodeId, LogPosition>) -> Option
     (!is_led || primary != set.primary).then_some(next)
 }
 
+/// Takes dead backups out of the in-sync set, as their primary would after its own timeout (R26).
+#[must_use]
+pub fn shrink(set: &ReplicaSet, is_dead: impl Fn(NodeId) -> bool) -> Option<ReplicaSet> {
+    let in_sync: Vec<NodeId> = set.in_sync.iter().copied().filter(|node| !is_dead(*node)).collect();
+    if in_sync == set.in_sync {
+        return None;
+    }
+    grant(set, set.primary, &Proposal { epoch: set.epoch, in_sync, is_aligned: false })
+}
+
 /// Begins a move or a repair. New replicas start as followers; the primary proposes all further steps.
 #[must_use]
 pub fn intend(set: &ReplicaSet, wanted: Vec<NodeId>) -> Option<ReplicaSet> {

@@ -1,7 +1,9 @@
 //! The leader's background work. It judges by heartbeats which nodes are alive, and brings access nodes into the group
 //! and out of it. When another member should lead instead, it stops sending, so that the others elect one ([`office`]).
+//! It also repairs and balances the copies of chunks ([`steering`]).
 
 mod office;
+mod steering;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -9,7 +11,8 @@ use std::time::Duration;
 
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::Command;
-use meridian_proto::{CatalogVersion, Incarnation, NodeId, ProducerId, Sequence};
+use meridian_proto::placement::PlacementCommand;
+use meridian_proto::{CatalogVersion, Incarnation, NodeId, ProducerId, Sequence, wire};
 use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
@@ -20,6 +23,8 @@ use crate::raft::{Failure, Group, Membership, Reign};
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
 /// Default silence after which a node counts as dead.
 pub const DEAD_AFTER: Duration = Duration::from_secs(2);
+/// Default time for which a dead data node keeps its copies. A restart of its process takes less.
+pub const REPAIR_AFTER: Duration = Duration::from_secs(60);
 /// Interval of the leader's checks. It is shorter if nodes count as dead sooner.
 const TICK: Duration = Duration::from_millis(250);
 /// Longest wait for one of the leader's own proposals.
@@ -43,7 +48,10 @@ pub struct Sign {
 
 /// The last signs of life of all nodes, as reported to this leader.
 #[derive(Debug, Default)]
-pub struct Observed(Mutex<BTreeMap<NodeId, Sign>>);
+pub struct Observed {
+    signs: Mutex<BTreeMap<NodeId, Sign>>,
+    reports: Mutex<BTreeMap<NodeId, wire::NodeReport>>,
+}
 
 impl Observed {
     pub fn note(&self, node: NodeId, sign: Sign) {
@@ -55,12 +63,18 @@ impl Observed {
         self.signs().get(&node).filter(|sign| sign.was_heard).copied()
     }
 
+    /// The last heartbeat of each node, for what it says about chunks.
+    pub fn reports(&self) -> MutexGuard<'_, BTreeMap<NodeId, wire::NodeReport>> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn clear(&self) {
+        self.reports().clear();
         self.signs().clear();
     }
 
     fn signs(&self) -> MutexGuard<'_, BTreeMap<NodeId, Sign>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.signs.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -138,11 +152,21 @@ fn next_step(access: &[Node], membership: &Membership, last_index: u64, voters_m
 }
 
 /// Runs as long as the member does. It acts only while the member leads.
-pub async fn run(group: Group, observed: Arc<Observed>, voters_max: usize, dead_after: Duration) {
-    // Both run concurrently. A proposal without an answer must not keep the leader from noticing that it has lost its
+pub async fn run(
+    group: Group,
+    observed: Arc<Observed>,
+    voters_max: usize,
+    dead_after: Duration,
+    repair_after: Duration,
+) {
+    // All run concurrently. A proposal without an answer must not keep the leader from noticing that it has lost its
     // quorum.
     let holding = office::hold(&group, || is_unfit(&group, &observed, dead_after));
-    tokio::join!(holding, tend(&group, &observed, voters_max, dead_after));
+    tokio::join!(
+        holding,
+        tend(&group, &observed, voters_max, dead_after),
+        steering::run(&group, &observed, repair_after)
+    );
 }
 
 /// Judges nodes, and brings the membership of the group closer to the access nodes in the catalog.
@@ -162,14 +186,28 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
         }
         let nodes: Vec<Node> = group.read(|state| state.catalog.nodes().map(|node| Node::clone(node)).collect());
         let changes = judge(Instant::now(), dead_after, &nodes, &mut observed.signs());
-        for (node, state) in changes {
-            info!(%node, state = state.name(), "node changes state");
-            attempt(group, Command::SetNodeState { node, state }).await;
-        }
+        let is_late = |id: &NodeId| observed.sign(*id).is_none_or(|sign| sign.at.elapsed() > dead_after / 2);
+        let doubtful = nodes.iter().map(|node| node.id).filter(is_late).collect();
+        record(group, changes, doubtful).await;
         let access: Vec<Node> = nodes.into_iter().filter(|node| node.role == NodeRole::Access).collect();
         if let Some(step) = next_step(&access, &group.membership(), group.last_index(), voters_max) {
             take(group, step).await;
         }
+    }
+}
+
+/// Records the judged states. All nodes that died make one entry, which also fails over their chunks.
+async fn record(group: &Group, changes: Vec<(NodeId, NodeState)>, doubtful: Vec<NodeId>) {
+    let mut nodes = Vec::new();
+    for (node, state) in changes {
+        info!(%node, state = state.name(), "node changes state");
+        match state {
+            NodeState::Dead => nodes.push(node),
+            _ => attempt(group, Command::SetNodeState { node, state }).await,
+        }
+    }
+    if !nodes.is_empty() {
+        attempt(group, Command::Placement(PlacementCommand::LoseNodes { nodes, doubtful })).await;
     }
 }
 
@@ -243,6 +281,7 @@ mod tests {
             incarnation: Incarnation(1),
             shards: 0,
             state,
+            standing: Default::default(),
         }
     }
 

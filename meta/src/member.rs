@@ -19,7 +19,7 @@ use tonic::Request;
 
 use crate::error::MetaError;
 use crate::identity::{Identity, IdentityFile, Stage, random_mark};
-use crate::leader::{DEAD_AFTER, HEARTBEAT};
+use crate::leader::{DEAD_AFTER, HEARTBEAT, REPAIR_AFTER};
 use crate::log::{LogStore, Opened};
 use crate::oracle::Timestamps;
 use crate::raft::{Group, GroupOptions, Intervals};
@@ -61,6 +61,8 @@ pub struct MemberOptions {
     pub heartbeat: Duration,
     /// Silence after which this member, as leader, counts a node as dead.
     pub dead_after: Duration,
+    /// Time for which a dead data node keeps its copies before they are made on other nodes.
+    pub repair_after: Duration,
     pub image_every_entries: u64,
 }
 
@@ -80,6 +82,7 @@ impl MemberOptions {
             voters_max: VOTERS_MAX,
             heartbeat: HEARTBEAT,
             dead_after: DEAD_AFTER,
+            repair_after: REPAIR_AFTER,
             image_every_entries: IMAGE_EVERY_ENTRIES,
         }
     }

@@ -2,7 +2,7 @@
 //! places. It is idempotent: its own result is not changed again.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use meridian_proto::NodeId;
 
@@ -17,6 +17,10 @@ pub struct Candidate {
     pub weight: u32,
     /// Slots of other groups on the node. They decide between nodes that are equal within the group.
     pub load: u64,
+    /// Number of the node's zone, if it has one. The copies of a slot lie in as many zones as possible.
+    pub zone: Option<usize>,
+    /// A closed node keeps its slots, and gets others only if no open node can take them.
+    pub is_open: bool,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -25,7 +29,7 @@ pub struct Problem {
     pub slot_count: usize,
     /// Wanted nodes per slot. With fewer candidates, every slot is on all of them.
     pub copies: usize,
-    /// Whether slots may move for an even spread, because they have no data yet.
+    /// Whether slots may move for an even spread.
     pub may_move: bool,
 }
 
@@ -48,9 +52,10 @@ pub fn place(problem: &Problem, previous: &Placement) -> Placement {
     let mut draft = Draft::new(problem, previous);
     draft.fill();
     if problem.may_move {
-        draft.level();
+        draft.level_copies();
+        draft.level_primaries();
     }
-    draft.slots
+    draft.slots.iter().map(|nodes| nodes.iter().map(|node| problem.candidates[*node].node).collect()).collect()
 }
 
 /// The score of `placement`.
@@ -77,99 +82,144 @@ pub fn score(problem: &Problem, previous: &Placement, placement: &Placement) -> 
     }
 }
 
-/// An unfinished placement, with the number of slots on each node.
+/// An unfinished placement. Nodes are positions in the list of candidates.
 struct Draft<'a> {
-    problem: &'a Problem,
+    candidates: &'a [Candidate],
     copies: usize,
-    slots: Placement,
-    primaries: BTreeMap<NodeId, u64>,
-    held: BTreeMap<NodeId, u64>,
+    slots: Vec<Vec<usize>>,
+    /// Number of slots that each node leads.
+    primaries: Vec<usize>,
+    /// The slots on each node.
+    held: Vec<BTreeSet<usize>>,
 }
 
 impl<'a> Draft<'a> {
     /// Starts with the places of `previous` that can be kept.
     fn new(problem: &'a Problem, previous: &Placement) -> Self {
-        let copies = problem.copies.min(problem.candidates.len());
-        let known = |node: &NodeId| problem.candidates.iter().any(|candidate| candidate.node == *node);
-        let mut slots: Placement = previous.iter().take(problem.slot_count).cloned().collect();
-        slots.resize(problem.slot_count, Vec::new());
-        for nodes in &mut slots {
-            nodes.retain(known);
-            nodes.truncate(copies);
+        let candidates = &problem.candidates[..];
+        let positions: BTreeMap<NodeId, usize> = candidates.iter().map(|of| of.node).zip(0..).collect();
+        let mut draft = Self {
+            candidates,
+            copies: problem.copies.min(candidates.len()),
+            slots: vec![Vec::new(); problem.slot_count],
+            primaries: vec![0; candidates.len()],
+            held: vec![BTreeSet::new(); candidates.len()],
+        };
+        for (slot, nodes) in previous.iter().enumerate().take(problem.slot_count) {
+            for node in nodes.iter().filter_map(|node| positions.get(node)).take(draft.copies) {
+                draft.add(slot, *node);
+            }
         }
-        let mut draft = Self { problem, copies, slots, primaries: BTreeMap::new(), held: BTreeMap::new() };
-        draft.count();
         draft
     }
 
-    fn count(&mut self) {
-        for nodes in &self.slots {
-            if let Some(primary) = nodes.first() {
-                *self.primaries.entry(*primary).or_default() += 1;
-            }
-            for node in nodes {
-                *self.held.entry(*node).or_default() += 1;
-            }
+    fn add(&mut self, slot: usize, node: usize) {
+        self.primaries[node] += usize::from(self.slots[slot].is_empty());
+        self.held[node].insert(slot);
+        self.slots[slot].push(node);
+    }
+
+    fn replace(&mut self, slot: usize, source: usize, target: usize) {
+        if self.slots[slot][0] == source {
+            self.primaries[source] -= 1;
+            self.primaries[target] += 1;
         }
+        self.held[source].remove(&slot);
+        self.held[target].insert(slot);
+        self.slots[slot].iter_mut().filter(|node| **node == source).for_each(|node| *node = target);
     }
 
     fn fill(&mut self) {
         for slot in 0..self.slots.len() {
             while self.slots[slot].len() < self.copies {
-                let counts = if self.slots[slot].is_empty() { &self.primaries } else { &self.held };
-                let Some(node) = self.emptiest(counts, &self.slots[slot]) else { break };
-                if self.slots[slot].is_empty() {
-                    *self.primaries.entry(node).or_default() += 1;
-                }
-                *self.held.entry(node).or_default() += 1;
-                self.slots[slot].push(node);
+                let Some(node) = self.pick_node(slot) else { break };
+                self.add(slot, node);
             }
         }
     }
 
-    /// The node with the fewest slots for its weight, without those in `taken`.
-    fn emptiest(&self, counts: &BTreeMap<NodeId, u64>, taken: &[NodeId]) -> Option<NodeId> {
-        let free = self.problem.candidates.iter().filter(|candidate| !taken.contains(&candidate.node));
-        let fullness = |candidate: &&Candidate| {
-            let weight = u64::from(candidate.weight.max(1));
-            let count = counts.get(&candidate.node).copied().unwrap_or(0);
-            ((count + 1) * 1_000_000 / weight, candidate.load * 1000 / weight, Reverse(weight), candidate.node)
-        };
-        free.min_by_key(fullness).map(|candidate| candidate.node)
+    /// The best node for a further copy of a slot: in another zone, and with the fewest slots for its weight.
+    fn pick_node(&self, slot: usize) -> Option<usize> {
+        let taken = &self.slots[slot];
+        (0..self.candidates.len()).filter(|node| !taken.contains(node)).min_by_key(|&node| {
+            let of = &self.candidates[node];
+            let weight = u64::from(of.weight.max(1));
+            let count = if taken.is_empty() { self.primaries[node] } else { self.held[node].len() };
+            let fullness = (self.share(node, count + 1), of.load * 1000 / weight, Reverse(weight));
+            (!of.is_open, self.shares_zone(slot, node, node), fullness, of.node)
+        })
     }
 
-    /// Moves primaries from the fullest node to the emptiest one, as long as this evens out the spread.
-    fn level(&mut self) {
-        while let Some((slot, target)) = self.pick_move() {
-            let source = self.slots[slot][0];
-            let nodes = &mut self.slots[slot];
-            match nodes.iter().position(|node| *node == target) {
-                Some(at) => nodes.swap(0, at),
-                None => {
-                    nodes[0] = target;
-                    *self.held.entry(source).or_default() -= 1;
-                    *self.held.entry(target).or_default() += 1;
+    fn share(&self, node: usize, count: usize) -> u64 {
+        count as u64 * 1_000_000 / u64::from(self.candidates[node].weight.max(1))
+    }
+
+    /// Whether a copy of the slot other than `except` is in the zone of `node`.
+    fn shares_zone(&self, slot: usize, node: usize, except: usize) -> bool {
+        let zone = self.candidates[node].zone;
+        zone.is_some() && self.slots[slot].iter().any(|other| *other != except && self.candidates[*other].zone == zone)
+    }
+
+    /// Moves copies into unused zones, then from full nodes to empty ones.
+    fn level_copies(&mut self) {
+        for slot in 0..self.slots.len() {
+            while let Some((source, target)) = self.pick_other_zone(slot) {
+                self.replace(slot, source, target);
+            }
+        }
+        while let Some((slot, source, target)) = self.pick_move() {
+            self.replace(slot, source, target);
+        }
+    }
+
+    fn pick_other_zone(&self, slot: usize) -> Option<(usize, usize)> {
+        let is_open = |node: usize| self.candidates[node].is_open;
+        let source = *self.slots[slot].iter().rfind(|&&node| is_open(node) && self.shares_zone(slot, node, node))?;
+        let target = self.pick_node(slot).filter(|&node| is_open(node) && !self.shares_zone(slot, node, node))?;
+        Some((source, target))
+    }
+
+    /// The next move as (slot, source, target). The target must stay emptier than the source is now.
+    fn pick_move(&self) -> Option<(usize, usize, usize)> {
+        let ranked = |extra: usize| {
+            let open = self.candidates.iter().enumerate().filter(|(_, of)| of.is_open);
+            let mut ranks: Vec<_> =
+                open.map(|(node, of)| (self.share(node, self.held[node].len() + extra), of.node, node)).collect();
+            ranks.sort_unstable();
+            ranks
+        };
+        let targets = ranked(1);
+        ranked(0).into_iter().rev().find_map(|(share, _, source)| {
+            let mut emptier = targets.iter().take_while(|(after, ..)| *after < share);
+            emptier.find_map(|&(.., target)| Some((self.pick_slot(source, target)?, source, target)))
+        })
+    }
+
+    /// A slot that can move from `source` to `target` without losing a zone.
+    fn pick_slot(&self, source: usize, target: usize) -> Option<usize> {
+        self.held[source].iter().copied().rfind(|&slot| {
+            let keeps_zones = !self.shares_zone(slot, target, source) || self.shares_zone(slot, source, source);
+            keeps_zones && !self.slots[slot].contains(&target)
+        })
+    }
+
+    /// Swaps primaries with their backups as long as this evens out the spread.
+    fn level_primaries(&mut self) {
+        let mut has_changed = true;
+        while std::mem::take(&mut has_changed) {
+            for slot in 0..self.slots.len() {
+                let Some(&primary) = self.slots[slot].first() else { continue };
+                let share = self.share(primary, self.primaries[primary]);
+                let leads_less =
+                    |&node: &usize| self.candidates[node].is_open && self.share(node, self.primaries[node] + 1) < share;
+                if let Some(at) = self.slots[slot].iter().position(leads_less) {
+                    self.slots[slot].swap(0, at);
+                    self.primaries[primary] -= 1;
+                    self.primaries[self.slots[slot][0]] += 1;
+                    has_changed = true;
                 }
             }
-            *self.primaries.entry(source).or_default() -= 1;
-            *self.primaries.entry(target).or_default() += 1;
         }
-    }
-
-    /// The next move: a slot of the fullest node, and the emptiest node. `None` if the target would become as full as
-    /// the source is now.
-    fn pick_move(&self) -> Option<(usize, NodeId)> {
-        let share = |candidate: &Candidate, extra: u64| {
-            let count = self.primaries.get(&candidate.node).copied().unwrap_or(0);
-            (count + extra) * 1_000_000 / u64::from(candidate.weight.max(1))
-        };
-        let fullest = self.problem.candidates.iter().max_by_key(|c| (share(c, 0), c.node))?;
-        let emptiest = self.problem.candidates.iter().min_by_key(|c| (share(c, 1), c.node))?;
-        if share(emptiest, 1) >= share(fullest, 0) {
-            return None;
-        }
-        let slot = self.slots.iter().rposition(|nodes| nodes.first() == Some(&fullest.node))?;
-        Some((slot, emptiest.node))
     }
 }
 
@@ -181,7 +231,7 @@ mod tests {
     use super::*;
 
     fn candidate(node: u64, weight: u32) -> Candidate {
-        Candidate { node: NodeId(node), weight, load: 0 }
+        Candidate { node: NodeId(node), weight, load: 0, zone: None, is_open: true }
     }
 
     fn problem(nodes: &[(u64, u32)], slot_count: usize, copies: usize) -> Problem {
@@ -235,6 +285,22 @@ mod tests {
         assert_eq!(place(&problem, &vec![]), vec![vec![NodeId(5)]]);
     }
 
+    #[test]
+    fn a_new_node_gets_its_share_of_copies_and_of_primaries() {
+        let before = place(&problem(&[(4, 1), (5, 1), (6, 1)], 16, 2), &vec![]);
+        let after = place(&problem(&[(4, 1), (5, 1), (6, 1), (7, 1)], 16, 2), &before);
+        assert_eq!(after.iter().filter(|nodes| nodes.contains(&NodeId(7))).count(), 8);
+        assert!((4..8).all(|node| (3..=5).contains(&primaries(&after, node))), "{after:?}");
+    }
+
+    #[test]
+    fn copies_move_apart_when_nodes_get_zones() {
+        let mut problem = problem(&[(4, 1), (5, 1), (6, 1), (7, 1)], 16, 2);
+        let before = place(&problem, &vec![]);
+        problem.candidates.iter_mut().for_each(|candidate| candidate.zone = Some(candidate.node.0 as usize / 2));
+        assert!(place(&problem, &before).iter().all(|nodes| nodes[0].0 / 2 != nodes[1].0 / 2));
+    }
+
     fn random_problem(random: &mut ChaCha8Rng) -> Problem {
         let nodes = random.random_range(0..9);
         let candidates = (0..nodes)
@@ -242,6 +308,8 @@ mod tests {
                 node: NodeId(node + 1),
                 weight: random.random_range(1..9),
                 load: random.random_range(0..50),
+                zone: random.random_bool(0.7).then(|| random.random_range(0..3)),
+                is_open: random.random_bool(0.9),
             })
             .collect();
         Problem {

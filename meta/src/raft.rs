@@ -19,7 +19,7 @@ pub use machine::{Progress, State};
 use meridian_client::cluster::Channels;
 use meridian_proto::start::Start;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
-use messages::EnvelopeMessage;
+use messages::{ArrivingImage, EnvelopeMessage};
 use network::{Expelled, Network};
 use openraft::error::{CheckIsLeaderError, ClientWriteError, RaftError};
 use openraft::{BasicNode, ChangeMembers, Config, Raft, ServerState, SnapshotPolicy};
@@ -138,6 +138,7 @@ pub struct Group(Arc<Inner>);
 struct Inner {
     raft: Raft<TypeConfig>,
     store: LogStore,
+    arriving: ArrivingImage,
     published: Arc<Published>,
     book: AddressBook,
     cluster: ClusterId,
@@ -183,6 +184,7 @@ impl Group {
         Ok(Self(Arc::new(Inner {
             raft,
             store: opened.store,
+            arriving: ArrivingImage::default(),
             published,
             book,
             cluster: options.cluster,
@@ -452,7 +454,7 @@ impl Group {
             return Err(Refusal::Protocol(format!("this is node {}, not {}", self.node(), envelope.target)));
         }
         self.judge(&envelope)?;
-        let answer = messages::dispatch(&self.0.raft, request.kind, &request.body).await?;
+        let answer = messages::dispatch(&self.0.raft, &self.0.arriving, request.kind, &request.body).await?;
         if let Some((node, address)) = answer.sender {
             self.0.book.set(node, &address);
         }

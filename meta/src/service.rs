@@ -1,5 +1,7 @@
 //! The meta group's gRPC service: each handler decodes, calls and encodes.
 
+mod admission;
+mod placement_status;
 mod watch_stream;
 
 use std::pin::Pin;
@@ -179,6 +181,10 @@ impl Meta for MetaService {
 
     async fn status(&self, request: Request<wire::StatusRequest>) -> Answered<wire::StatusResponse> {
         let status = match self.running() {
+            Some(running) if request.get_ref().with_placement => {
+                let placement = running.placement_status().await;
+                wire::StatusResponse { placement, ..running.status(request.into_inner()) }
+            }
             Some(running) => running.status(request.into_inner()),
             None => wire::StatusResponse { state: "waiting".to_owned(), ..Default::default() },
         };
@@ -299,7 +305,7 @@ impl Running {
         let join = request.node.ok_or_else(|| Refusal::Protocol("a join without node".to_owned()))?;
         let join = JoinNode::try_from(join)?;
         let node = if request.node_id == 0 {
-            match self.command(Command::JoinNode(join)).await? {
+            match self.admit(join).await? {
                 Ok(Reply::Node(node)) => node,
                 Ok(reply) => return Err(Refusal::Protocol(format!("a join came to {reply:?}"))),
                 Err(leader) => return Ok(elsewhere(leader)),
@@ -307,6 +313,9 @@ impl Running {
         } else {
             self.check_returning(NodeId(request.node_id), &join, Incarnation(request.incarnation))?
         };
+        if let Err(leader) = self.note_zone(node, request.zone).await? {
+            return Ok(elsewhere(leader));
+        }
         let access_nodes =
             self.group.read(|state| state.catalog.access_nodes().map(|node| node.address.clone()).collect());
         Ok(wire::JoinResponse { cluster_id: cluster, node: node.0, access_nodes, ..Default::default() })
@@ -409,6 +418,7 @@ impl Running {
                 return;
             }
             self.observed.note(NodeId(report.node), sign_of(&report));
+            self.observed.reports().insert(NodeId(report.node), report);
             let version = self.group.read(|state| state.catalog.version());
             let order = Some(wire::node_order::Order::Noted(wire::Done {}));
             if orders.send(Ok(wire::NodeOrder { catalog_version: version.0, order })).await.is_err() {
@@ -495,16 +505,13 @@ impl Running {
             state: if self.is_announced { "member" } else { "joining" }.to_owned(),
             objection: self.object_to(request).unwrap_or_default(),
             mark: self.group.own_start().mark.0,
+            placement: None,
         }
     }
 
     fn node_status(&self) -> Vec<wire::NodeStatus> {
         self.group.read(|state| {
             let catalog = &state.catalog;
-            let mut chunks = std::collections::BTreeMap::<NodeId, u64>::new();
-            for node in catalog.chunks().flat_map(|chunk| chunk.in_sync.iter().chain(&chunk.followers)) {
-                *chunks.entry(*node).or_default() += 1;
-            }
             let status = |node: &Arc<meridian_proto::catalog::Node>| {
                 let sign = self.observed.sign(node.id);
                 wire::NodeStatus {
@@ -512,7 +519,7 @@ impl Running {
                     heartbeat_age_ms: sign.map(|sign| sign.at.elapsed().as_millis() as u64),
                     disk_free_bytes: sign.map_or(0, |sign| sign.disk_free_bytes),
                     disk_used_bytes: sign.map_or(0, |sign| sign.disk_used_bytes),
-                    chunks: chunks.get(&node.id).copied().unwrap_or(0),
+                    chunks: catalog.copy_count(node) as u64,
                 }
             };
             catalog.nodes().map(status).collect()
@@ -543,6 +550,7 @@ fn takes_space(command: &Command) -> bool {
         Command::DropTable { .. }
         | Command::StartNode { .. }
         | Command::SetNodeState { .. }
+        | Command::Placement(_)
         | Command::RemoveNode { .. }
         | Command::ReopenChunk { .. }
         | Command::DropObject { .. }

@@ -10,6 +10,7 @@ use meridian_meta::log::{CatalogImage, Entry, EntryId, Members, Payload, encode_
 use meridian_proto::catalog::{Cell, NodeRole};
 use meridian_proto::command::{Command, CreateHypertable, CreateTable, JoinNode, SetCompression};
 use meridian_proto::compression::CompressionChange;
+use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::start::Start;
 use meridian_proto::{ColumnId, Incarnation, NodeId, Slot, SqlType, TableId, TimeUs, wire};
@@ -34,7 +35,13 @@ fn commands() -> Vec<Command> {
             sql_address: None,
             shards: 2,
         }),
-        Command::StartNode { start: Start::unmarked(NodeId(1), Incarnation(1)), address, sql_address: None, shards: 2 },
+        Command::StartNode {
+            start: Start::unmarked(NodeId(1), Incarnation(1)),
+            address,
+            sql_address: None,
+            shards: 2,
+            log_end: LogEnd::Whole,
+        },
         Command::CreateTable(CreateTable {
             namespace: namespace.clone(),
             name: table.clone(),

@@ -11,6 +11,7 @@ use meridian_client::cluster::{CatalogView, CatalogWatch, Channels, MetaClient};
 use meridian_meta::{Bootstrap, Member, MemberOptions, MetaError};
 use meridian_proto::catalog::{NodeRole, NodeState};
 use meridian_proto::command::{Command, CreateTable, JoinNode, Reply};
+use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::start::Start;
 use meridian_proto::{CatalogVersion, ColumnId, Incarnation, NodeId, Refusal, SqlType, Ts, WIRE_VERSION, wire};
@@ -538,6 +539,7 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
         shards: 2,
     };
     let request = wire::JoinRequest {
+        zone: String::new(),
         node: Some(join.into()),
         wire_version: WIRE_VERSION,
         cluster_id: String::new(),
@@ -550,6 +552,7 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
         address: "127.0.0.1:1".into(),
         sql_address: None,
         shards: 2,
+        log_end: LogEnd::Whole,
     };
     client.propose(start, deadline()).await.unwrap();
     let watch = CatalogWatch::start(lab.client());
@@ -697,19 +700,19 @@ async fn a_folder_in_use_and_a_folder_of_another_cluster_are_refused() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_cluster_with_copies_is_not_begun_yet() {
+async fn a_cluster_begins_with_its_replication_factor() {
     let mut node = AccessNode::new(Bootstrap::Wait).await;
     node.start().await;
     assert_eq!(node.status().await.state, "waiting");
     let mut lab = Lab { nodes: vec![node] };
-    let refused = lab.raw(0).init_cluster(wire::InitClusterRequest { replication_factor: 2 }).await.unwrap_err();
-    assert_eq!(Refusal::from_status(refused).sqlstate(), "0A000");
-    lab.raw(0).init_cluster(wire::InitClusterRequest { replication_factor: 1 }).await.unwrap();
+    let refused = lab.raw(0).init_cluster(wire::InitClusterRequest { replication_factor: 40_000 }).await.unwrap_err();
+    assert_eq!(Refusal::from_status(refused).sqlstate(), "22023");
+    lab.raw(0).init_cluster(wire::InitClusterRequest { replication_factor: 2 }).await.unwrap();
     lab.nodes[0].ready().await;
     assert_eq!(lab.nodes[0].status().await.state, "member");
     assert_eq!(lab.nodes[0].status().await.nodes.len(), 1);
     let name = "timescaledb.hypertable_replication_factor_default";
-    let setting = wire::Setting { name: name.to_owned(), value: "1".to_owned() };
+    let setting = wire::Setting { name: name.to_owned(), value: "2".to_owned() };
     let setting = Some(wire::noun::Noun::Setting(setting));
     assert!(lab.view(0).await.changed.iter().any(|noun| noun.noun == setting), "it is stored");
     lab.stop_all().await;

@@ -19,7 +19,7 @@ const ARROWS: &[(&str, &[&str])] = &[
     ("server", &["proto", "client", "fragment", "hyperfunctions", "meta", "datanode", "engine", "planner", "pgtypes"]),
     ("jepsen", &["proto", "client"]),
     ("jepsen/sim", &["proto", "client", "meta", "engine"]),
-    ("benches", &["proto", "client", "engine"]),
+    ("benches", &["proto", "client", "meta", "engine"]),
 ];
 
 /// A package that is no member of the workspace, so that nobody needs libFuzzer, and what it may depend on.

@@ -1,12 +1,10 @@
 //! Chunks. A chunk is created when a writer first needs its cell.
 
-use std::collections::BTreeSet;
-
-use meridian_proto::catalog::{Cell, Chunk, ChunkState, NodeState, NounKey, PlacementGroup, Table};
+use meridian_proto::catalog::{Cell, Chunk, ChunkState, NounKey, PlacementGroup, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, Slot, TableId, TimeRange, TimeUs};
 
-use super::groups::is_rotating;
+use super::groups::{is_rotating, is_willing};
 use super::{Catalog, Outcome, chunk_cell};
 
 /// Shard turns wrap at this number. Most numbers of shards divide it, so the rotation stays even.
@@ -18,22 +16,22 @@ impl Catalog {
         let mut places = Vec::with_capacity(cells.len());
         for cell in cells {
             let (table, range) = self.check_cell(*cell)?;
-            let primary = match self.cells.contains_key(cell) {
+            let nodes = match self.cells.contains_key(cell) {
                 true => None,
-                false => Some(self.pick_primary(table, *cell)?),
+                false => Some(self.pick_nodes(table, *cell)?),
             };
             let shard_turn = if takes_turns { shard_turn(&self.groups[&table.group], table, *cell) } else { 0 };
-            places.push((range, shard_turn, primary));
+            places.push((range, shard_turn, nodes));
         }
-        let chunks = cells.iter().zip(places).map(|(cell, (range, shard_turn, primary))| match primary {
+        let chunks = cells.iter().zip(places).map(|(cell, (range, shard_turn, nodes))| match nodes {
             // If the command names a cell twice, the first mention has created the chunk.
-            Some(primary) if !self.cells.contains_key(cell) => self.create_chunk(*cell, range, shard_turn, primary),
+            Some(nodes) if !self.cells.contains_key(cell) => self.create_chunk(*cell, range, shard_turn, nodes),
             _ => self.cells[cell],
         });
         Ok(Reply::Chunks(chunks.collect()))
     }
 
-    fn create_chunk(&mut self, cell: Cell, range: TimeRange, shard_turn: u32, primary: NodeId) -> ChunkId {
+    fn create_chunk(&mut self, cell: Cell, range: TimeRange, shard_turn: u32, nodes: Vec<NodeId>) -> ChunkId {
         self.counters.chunk += 1;
         let id = ChunkId(self.counters.chunk);
         let oid = self.next_oid();
@@ -44,8 +42,11 @@ impl Catalog {
             slot: cell.slot,
             range,
             epoch: Epoch(1),
-            primary,
-            in_sync: vec![primary],
+            primary: nodes[0],
+            in_sync: nodes.clone(),
+            wanted: nodes,
+            suspects: Vec::new(),
+            operation: None,
             followers: Vec::new(),
             state: ChunkState::Active,
             shard_turn,
@@ -77,7 +78,10 @@ impl Catalog {
     /// Removes chunks whose decisions are known to all participants. Their files may be deleted.
     pub(super) fn forget_chunks(&mut self, chunks: &[ChunkId]) -> Outcome {
         for id in chunks {
-            if self.dropping.remove(id).is_some() {
+            if let Some(chunk) = self.dropping.remove(id) {
+                for node in chunk.nodes() {
+                    self.copies.remove(&(node, *id));
+                }
                 self.changed.insert(NounKey::Chunk(*id));
             }
         }
@@ -120,28 +124,22 @@ impl Catalog {
         Ok((table, range))
     }
 
-    fn pick_primary(&self, table: &Table, cell: Cell) -> Result<NodeId, Refusal> {
+    /// The nodes of a new chunk, the primary first. Other nodes stand in for those of its slot that cannot take it;
+    /// balancing brings the slot's chunks together later.
+    fn pick_nodes(&self, table: &Table, cell: Cell) -> Result<Vec<NodeId>, Refusal> {
         let group = &self.groups[&table.group];
-        let wanted = preferred_nodes(group, table, cell);
-        let lives = |id: &&NodeId| self.nodes.get(id).is_some_and(|node| node.state == NodeState::Live);
-        if let Some(node) = wanted.iter().find(lives) {
-            return Ok(*node);
+        let copies = usize::from(group.replication_factor);
+        let mut nodes = Vec::with_capacity(copies);
+        self.add_copies(group, &mut nodes, copies, &preferred_nodes(group, table, cell));
+        if nodes.is_empty() {
+            let leads =
+                |node| self.chunks_on(node).filter(|of| of.primary == node && of.state == ChunkState::Active).count();
+            let emptiest =
+                self.live_data_nodes().min_by_key(|node| (!is_willing(group, node), leads(node.id), node.id));
+            nodes.push(emptiest.ok_or_else(|| Refusal::Unavailable("no data node is alive".to_owned()))?.id);
         }
-        // All nodes of the slot are down. Writing continues on another node; placement brings the slot's chunks
-        // together later.
-        let counts = |node: NodeId| self.chunks.values().filter(|chunk| chunk.primary == node).count();
-        let emptiest = self.live_data_nodes().min_by_key(|node| (counts(node.id), node.id));
-        emptiest.map(|node| node.id).ok_or_else(|| Refusal::Unavailable("no data node is alive".to_owned()))
-    }
-
-    /// Raises the epochs of all chunks that a node leads, in one entry (R3).
-    pub(super) fn raise_epochs_of(&mut self, node: NodeId) {
-        let led: BTreeSet<ChunkId> =
-            self.chunks.values().filter(|chunk| chunk.primary == node).map(|chunk| chunk.id).collect();
-        for id in led {
-            let chunk = Chunk::clone(&self.chunks[&id]);
-            self.put_chunk(Chunk { epoch: chunk.epoch.next(), ..chunk });
-        }
+        self.add_spare_copies(group, &mut nodes, copies, cell.slot);
+        Ok(nodes)
     }
 }
 

@@ -6,7 +6,6 @@ use meridian_proto::catalog::{Hypertable, PastInterval, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, DimensionChange, Reply};
 use meridian_proto::{Refusal, SchemaVersion, TimeUs};
 
-use super::groups::pinned_nodes;
 use super::hypertables::{check_keys, chunk_interval};
 use super::{Catalog, Outcome};
 
@@ -25,9 +24,11 @@ impl Catalog {
                 let space = self.space_dimensions(&table, &space, hypertable.time_column)?;
                 check_keys(&table, hypertable.time_column, &space)?;
                 self.check_sealed(&table, &change.sealed)?;
-                let pinned = pinned_nodes(&self.groups[&table.group].key).unwrap_or_default();
+                let group = Arc::clone(&self.groups[&table.group]);
+                let pinned = group.pinned().unwrap_or_default();
                 let hypertable = Hypertable { space, past_intervals: vec![], ..hypertable.clone() };
                 self.turn_into_hypertable(&table, hypertable, table.replication_factor, &pinned);
+                self.keep_attachments(id, &group);
             }
         }
         Ok(Reply::Done)

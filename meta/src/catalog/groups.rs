@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 
 use meridian_proto::catalog::{Hypertable, Node, NodeRole, NodeState, NounKey, PlacementGroup, Table};
-use meridian_proto::{GroupId, NodeId, TableId};
+use meridian_proto::{GroupId, NodeId, Slot, TableId};
 
 use super::Catalog;
 use super::hypertables::hash_class;
@@ -13,12 +13,31 @@ use crate::placement::{Candidate, Placement, Problem, place};
 /// Prefix of the key of a rotating group. Such a group has one slot, which lists every node; its chunks start on the
 /// nodes in turn.
 const ROTATING: &str = "time";
-/// Separator in a key between the dimensions and the nodes that the user chose.
-const PINNED: &str = " on ";
+/// Prefix of the key of a reference table's group.
+const REFERENCE: &str = "reference";
 
 impl Catalog {
     pub(super) fn create_reference_group(&mut self, table: TableId) -> GroupId {
-        self.create_group(format!("reference({table})"), 1, 1)
+        self.create_group(format!("{REFERENCE}({table})"), self.reference_factor(), 1)
+    }
+
+    /// Copies of reference tables: as many as any hypertable has, since its writes and joins may need them.
+    pub(super) fn reference_factor(&self) -> u16 {
+        let factors = self.groups.values().filter(|group| !is_reference(group)).map(|group| group.replication_factor);
+        factors.fold(self.default_factor(), Ord::max)
+    }
+
+    /// Changes the number of copies of each reference table.
+    pub(super) fn replicate_references(&mut self, factor: impl Fn(u16) -> u16) {
+        let differing = self
+            .groups
+            .values()
+            .filter(|of| is_reference(of) && factor(of.replication_factor) != of.replication_factor);
+        for mut group in differing.map(|group| PlacementGroup::clone(group)).collect::<Vec<_>>() {
+            group.replication_factor = factor(group.replication_factor);
+            group.slots = self.place_group(&group, false);
+            self.put_group(group);
+        }
     }
 
     /// The group of a new hypertable: an existing one with the same key, or its own.
@@ -30,7 +49,12 @@ impl Catalog {
         pinned: &[NodeId],
     ) -> GroupId {
         let key = group_key(table, hypertable, pinned);
-        let existing = self.groups.values().find(|g| g.key == key && g.replication_factor == replication_factor);
+        self.replicate_references(|factor| factor.max(replication_factor));
+        let existing = self
+            .groups
+            .values()
+            .filter(|g| g.detached.is_empty() && g.blocked.is_empty())
+            .find(|g| g.key == key && g.replication_factor == replication_factor);
         if let Some(group) = existing {
             return group.id;
         }
@@ -41,7 +65,15 @@ impl Catalog {
     fn create_group(&mut self, key: String, replication_factor: u16, slot_count: usize) -> GroupId {
         self.counters.group += 1;
         let id = GroupId(self.counters.group);
-        let mut group = PlacementGroup { id, key, replication_factor, slots: vec![Vec::new(); slot_count] };
+        let mut group = PlacementGroup {
+            id,
+            key,
+            replication_factor,
+            slots: vec![Vec::new(); slot_count],
+            origin: id,
+            detached: Vec::new(),
+            blocked: Vec::new(),
+        };
         group.slots = self.place_group(&group, true);
         self.put_group(group);
         id
@@ -63,8 +95,8 @@ impl Catalog {
     /// others only where they lost a node.
     pub(super) fn replace_groups(&mut self) {
         let groups: Vec<GroupId> = self.groups.keys().copied().collect();
-        let in_use: Vec<GroupId> =
-            self.chunks.values().filter_map(|chunk| Some(self.tables.get(&chunk.table)?.group)).collect();
+        let with_chunks = self.tables.values().filter(|table| self.chunks_of(table.id).next().is_some());
+        let in_use: Vec<GroupId> = with_chunks.map(|table| table.group).collect();
         for id in groups {
             let group = &self.groups[&id];
             let slots = self.place_group(group, !in_use.contains(&id));
@@ -75,40 +107,71 @@ impl Catalog {
         }
     }
 
-    fn place_group(&self, group: &PlacementGroup, may_move: bool) -> Placement {
-        let pinned = pinned_nodes(&group.key);
-        let chosen = |node: &&Node| pinned.as_ref().is_none_or(|pinned| pinned.contains(&node.id));
-        let stays = |node: &&Node| node.state != NodeState::Draining;
-        let eligible: Vec<&Node> = self.data_nodes().filter(stays).filter(chosen).collect();
+    /// Takes the leader's placement of a group, unless the group or one of its nodes is gone.
+    pub(super) fn place_slots(&mut self, id: GroupId, slots: Placement) {
+        let Some(group) = self.groups.get(&id) else { return };
+        if slots.len() == group.slots.len() && slots.iter().flatten().all(|node| self.data_node(*node).is_ok()) {
+            self.put_group(PlacementGroup { slots, ..PlacementGroup::clone(group) });
+        }
+    }
+
+    /// Logs of earlier releases are replayed through this function. Its result for one copy must never change.
+    pub(super) fn place_group(&self, group: &PlacementGroup, may_move: bool) -> Placement {
+        let eligible: Vec<&Node> = self.data_nodes().filter(|node| stays(group, node)).collect();
         if is_rotating(group) {
             return vec![eligible.iter().map(|node| node.id).collect()];
         }
         // A node that is down keeps its slots. It gets no new ones while other nodes are alive.
         let holds = |node: &Node| group.slots.iter().any(|slot| slot.contains(&node.id));
         let nobody_lives = eligible.iter().all(|node| node.state != NodeState::Live);
-        let loads = self.slots_per_node(group.id);
-        let candidates = eligible
-            .iter()
-            .filter(|node| nobody_lives || node.state == NodeState::Live || (!may_move && holds(node)))
-            .map(|node| Candidate {
-                node: node.id,
-                weight: u32::from(node.shards),
-                load: loads.get(&node.id).copied().unwrap_or(0),
-            })
-            .collect();
+        let loads = self.slots_per_node(Some(group.id));
+        let nodes = eligible
+            .into_iter()
+            .filter(|node| nobody_lives || node.state == NodeState::Live || (!may_move && holds(node)));
+        let candidates = candidates(nodes, &loads, |node| is_willing(group, node));
         let copies = usize::from(group.replication_factor);
         place(&Problem { candidates, slot_count: group.slots.len(), copies, may_move }, &group.slots)
     }
 
     /// Number of slots that each node leads in groups other than `except`.
-    fn slots_per_node(&self, except: GroupId) -> BTreeMap<NodeId, u64> {
+    pub(super) fn slots_per_node(&self, except: Option<GroupId>) -> BTreeMap<NodeId, u64> {
         let mut counts = BTreeMap::new();
-        for group in self.groups.values().filter(|group| group.id != except && !is_rotating(group)) {
+        for group in self.groups.values().filter(|group| Some(group.id) != except && !is_rotating(group)) {
             for primary in group.slots.iter().filter_map(|nodes| nodes.first()) {
                 *counts.entry(*primary).or_default() += 1;
             }
         }
         counts
+    }
+
+    /// Adds the first of the `offered` nodes that accept chunks until there are `copies`. Other zones go first.
+    pub(super) fn add_copies(
+        &self,
+        group: &PlacementGroup,
+        nodes: &mut Vec<NodeId>,
+        copies: usize,
+        offered: &[NodeId],
+    ) {
+        while nodes.len() < copies {
+            let is_apart = |node: &&Node| {
+                let zone = &node.standing.zone;
+                zone.is_empty() || nodes.iter().all(|other| self.nodes[other].standing.zone != *zone)
+            };
+            let free = offered.iter().filter(|id| !nodes.contains(id)).map(|id| &*self.nodes[id]);
+            let mut free = free.filter(|node| accepts(group, node));
+            let Some(node) = free.clone().find(is_apart).or_else(|| free.next()) else { return };
+            nodes.push(node.id);
+        }
+    }
+
+    /// Adds any nodes until there are `copies`. The chunks of a slot get the same ones.
+    pub(super) fn add_spare_copies(&self, group: &PlacementGroup, nodes: &mut Vec<NodeId>, copies: usize, slot: Slot) {
+        if nodes.len() < copies {
+            let mut all: Vec<NodeId> = self.live_data_nodes().map(|node| node.id).collect();
+            let turn = (group.id.0 as usize + slot.0 as usize) % all.len().max(1);
+            all.rotate_left(turn);
+            self.add_copies(group, nodes, copies, &all);
+        }
     }
 
     pub(super) fn data_nodes(&self) -> impl Iterator<Item = &Node> {
@@ -118,6 +181,45 @@ impl Catalog {
     pub(super) fn live_data_nodes(&self) -> impl Iterator<Item = &Node> {
         self.data_nodes().filter(|node| node.state == NodeState::Live)
     }
+}
+
+/// Whether the group's chunks may stay on a node.
+pub(super) fn stays(group: &PlacementGroup, node: &Node) -> bool {
+    node.state != NodeState::Draining && !node.standing.is_draining && group.is_attached(node.id)
+}
+
+/// Whether neither an operator nor a full disk keeps new chunks of the group from a node.
+pub(super) fn is_willing(group: &PlacementGroup, node: &Node) -> bool {
+    let is_barred = group.blocked.contains(&node.id) || group.detached.contains(&node.id);
+    !(is_barred || node.standing.is_draining || node.standing.is_unavailable || node.standing.is_full)
+}
+
+/// Whether a node can take a new copy now.
+pub(super) fn accepts(group: &PlacementGroup, node: &Node) -> bool {
+    node.state == NodeState::Live && is_willing(group, node) && group.is_attached(node.id)
+}
+
+pub(super) fn candidates<'a>(
+    nodes: impl Iterator<Item = &'a Node>,
+    loads: &BTreeMap<NodeId, u64>,
+    is_open: impl Fn(&Node) -> bool,
+) -> Vec<Candidate> {
+    let mut zones = BTreeMap::new();
+    let candidate = |node: &'a Node| {
+        let (zone, next) = (node.standing.zone.as_str(), zones.len());
+        Candidate {
+            node: node.id,
+            weight: u32::from(node.shards),
+            load: loads.get(&node.id).copied().unwrap_or(0),
+            zone: (!zone.is_empty()).then(|| *zones.entry(zone).or_insert(next)),
+            is_open: is_open(node),
+        }
+    };
+    nodes.map(candidate).collect()
+}
+
+pub(super) fn is_reference(group: &PlacementGroup) -> bool {
+    group.key.starts_with(REFERENCE)
 }
 
 /// Whether the group has a single slot with all its nodes, over which its intervals rotate.
@@ -132,21 +234,19 @@ fn group_key(table: &Table, hypertable: &Hypertable, pinned: &[NodeId]) -> Strin
         format!("{class}:{cells}")
     };
     let dimensions: Vec<String> = hypertable.space.iter().map(|d| dimension(d.column, d.cells)).collect();
-    let mut key = if dimensions.is_empty() {
+    let key = if dimensions.is_empty() {
         format!("{ROTATING}({})", table.id)
     } else {
         format!("hash({})", dimensions.join(", "))
     };
-    if !pinned.is_empty() {
-        let nodes: Vec<String> = pinned.iter().map(NodeId::to_string).collect();
-        key.push_str(PINNED);
-        key.push_str(&nodes.join(","));
-    }
-    key
+    if pinned.is_empty() { key } else { pinned_key(&key, pinned.to_vec()) }
 }
 
-/// The nodes that the user chose, or `None` for all.
-pub(super) fn pinned_nodes(key: &str) -> Option<Vec<NodeId>> {
-    let (_, nodes) = key.split_once(PINNED)?;
-    Some(nodes.split(',').filter_map(|node| node.parse().ok().map(NodeId)).collect())
+/// A key with other chosen nodes.
+pub(super) fn pinned_key(key: &str, mut pinned: Vec<NodeId>) -> String {
+    pinned.sort_unstable();
+    pinned.dedup();
+    let dimensions = key.split_once(PlacementGroup::PINNED).map_or(key, |(dimensions, _)| dimensions);
+    let nodes: Vec<String> = pinned.iter().map(NodeId::to_string).collect();
+    format!("{dimensions}{}{}", PlacementGroup::PINNED, nodes.join(","))
 }

@@ -38,10 +38,16 @@ impl History {
         }
     }
 
+    /// Whether all changes after a version are known.
+    #[must_use]
+    pub fn reaches(&self, after: CatalogVersion) -> bool {
+        after > CatalogVersion(0) && after >= self.known_after
+    }
+
     /// The changes from version `after` to the newest. If the history does not reach back that far, the whole catalog.
     #[must_use]
     pub fn delta(&self, catalog: &Catalog, after: CatalogVersion) -> CatalogDelta {
-        if after == CatalogVersion(0) || after < self.known_after || after > catalog.version() {
+        if !self.reaches(after) || after > catalog.version() {
             return catalog.whole();
         }
         let first = self.steps.partition_point(|(version, _)| *version <= after);

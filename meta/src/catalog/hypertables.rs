@@ -7,7 +7,6 @@ use meridian_proto::command::{CreateHypertable, Reply};
 use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, NodeId, Refusal, SchemaVersion, SqlType};
 
-use super::settings::REPLICATION_FACTOR_DEFAULT;
 use super::{Catalog, Outcome};
 
 /// Fewest slots of a hypertable with a hash dimension, unless the user chooses a number.
@@ -136,9 +135,9 @@ impl Catalog {
     }
 
     fn replication_factor(&self, create: &CreateHypertable, pinned: &[NodeId]) -> Result<u16, Refusal> {
-        let default = || self.setting(REPLICATION_FACTOR_DEFAULT).and_then(|value| value.parse().ok()).unwrap_or(1);
-        let factor: u16 = create.replication_factor.unwrap_or_else(default);
-        let nodes = if pinned.is_empty() { self.data_nodes().count() } else { pinned.len() };
+        let factor = create.replication_factor.unwrap_or_else(|| self.default_factor());
+        let chosen = self.data_nodes().filter(|node| pinned.is_empty() || pinned.contains(&node.id));
+        let nodes = chosen.filter(|node| !node.standing.is_draining).count();
         if nodes == 0 {
             return Err(Refusal::Catalog {
                 sqlstate: "TS170".to_owned(),
@@ -146,24 +145,26 @@ impl Catalog {
                 hint: Some("Add data nodes to the database.".to_owned()),
             });
         }
-        if factor == 0 || u32::from(factor) > INT16_MAX {
-            return Err(invalid_with_hint(
-                "invalid replication factor".to_owned(),
-                format!("A hypertable's replication factor must be between 1 and {INT16_MAX}."),
-            ));
-        }
-        if usize::from(factor) > nodes {
-            return Err(Refusal::Catalog {
-                sqlstate: "TS170".to_owned(),
-                message: format!("replication factor too large for hypertable \"{}\"", create.table),
-                hint: Some("Decrease the replication factor or attach more data nodes to the hypertable.".to_owned()),
-            });
-        }
-        if factor > 1 {
-            return Err(Refusal::catalog("0A000", "replication is not available yet"));
-        }
+        check_factor(&create.table, factor, nodes)?;
         Ok(factor)
     }
+}
+
+pub(super) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(), Refusal> {
+    if factor == 0 || u32::from(factor) > INT16_MAX {
+        return Err(invalid_with_hint(
+            "invalid replication factor".to_owned(),
+            format!("A hypertable's replication factor must be between 1 and {INT16_MAX}."),
+        ));
+    }
+    if usize::from(factor) > nodes {
+        return Err(Refusal::Catalog {
+            sqlstate: "TS170".to_owned(),
+            message: format!("replication factor too large for hypertable \"{table}\""),
+            hint: Some("Decrease the replication factor or attach more data nodes to the hypertable.".to_owned()),
+        });
+    }
+    Ok(())
 }
 
 fn column<'a>(table: &'a Table, name: &str) -> Result<&'a Column, Refusal> {

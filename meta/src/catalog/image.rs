@@ -12,6 +12,9 @@ use prost::Message;
 use super::proposals::Answered;
 use super::{Catalog, Counters, Outcome};
 
+/// Objects in one piece of a catalog: 8,192 chunks x 60 bytes = 0.5 MB.
+const PIECE_NOUNS: usize = 8192;
+
 /// Why bytes cannot be read as a catalog.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("not a catalog: {0}")]
@@ -101,12 +104,25 @@ impl Catalog {
                 producer: counters.producer,
                 job: counters.job,
             }),
-            nouns: self.whole().changed.into_iter().map(Into::into).collect(),
+            nouns: Vec::new(),
             oracle_upto: self.oracle_upto.0,
             producers: self.proposals.producers.iter().map(|(id, answered)| encode_producer(*id, answered)).collect(),
             marks: self.marks.iter().map(|(node, mark)| MarkMessage { node: node.0, mark: mark.0 }).collect(),
         };
-        message.encode_to_vec()
+        // Messages in a row read as one, so the objects are appended in pieces and never all copied at once.
+        let mut bytes = message.encode_to_vec();
+        for nouns in self.pieces() {
+            bytes.extend(CatalogMessage { nouns, ..CatalogMessage::default() }.encode_to_vec());
+        }
+        bytes
+    }
+
+    /// All objects, a limited number at a time.
+    pub fn pieces(&self) -> impl Iterator<Item = Vec<wire::Noun>> + Send + '_ {
+        let mut nouns = self.nouns().map(wire::Noun::from);
+        std::iter::from_fn(move || {
+            Some(nouns.by_ref().take(PIECE_NOUNS).collect::<Vec<_>>()).filter(|piece| !piece.is_empty())
+        })
     }
 
     /// Reads the output of [`Catalog::encode`].

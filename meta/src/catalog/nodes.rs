@@ -1,7 +1,8 @@
 //! Nodes. A node joins under an id that is never reused, and the catalog counts its starts.
 
-use meridian_proto::catalog::{Node, NodeRole, NodeState, NounKey};
+use meridian_proto::catalog::{ChunkState, Node, NodeRole, NodeState, NounKey, Standing};
 use meridian_proto::command::{JoinNode, Reply};
+use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::{Incarnation, NodeId, Refusal};
 
@@ -12,6 +13,7 @@ pub(super) struct Announcement {
     pub address: String,
     pub sql_address: Option<String>,
     pub shards: u16,
+    pub log_end: LogEnd,
 }
 
 impl Catalog {
@@ -23,12 +25,7 @@ impl Catalog {
         if join.role == NodeRole::Data && join.shards == 0 {
             return Err(Refusal::catalog("22023", "a data node needs at least one shard"));
         }
-        let same = |node: &&Node| match join.name.is_empty() {
-            true => node.address == join.address,
-            false => node.name == join.name,
-        };
-        let existing = self.nodes.values().map(|node| &**node).filter(|node| node.role == join.role).find(same);
-        let Some(existing) = existing else { return Ok(self.create_node(join)) };
+        let Some(existing) = self.namesake(&join) else { return Ok(self.create_node(join)) };
         // The node may repeat its request because the answer was lost. After its first start, however, its identity is
         // on its disk and it no longer joins. A node that then joins under the same name has an empty folder, and must
         // not be taken for the one with the data.
@@ -45,6 +42,16 @@ impl Catalog {
         Ok(Reply::Node(id))
     }
 
+    /// The node with the name of a joining one, or with its address if it has no name.
+    #[must_use]
+    pub fn namesake(&self, join: &JoinNode) -> Option<&Node> {
+        let same = |node: &&Node| match join.name.is_empty() {
+            true => node.address == join.address,
+            false => node.name == join.name,
+        };
+        self.nodes.values().map(|node| &**node).filter(|node| node.role == join.role).find(same)
+    }
+
     fn create_node(&mut self, join: JoinNode) -> Reply {
         self.counters.node += 1;
         let id = NodeId(self.counters.node);
@@ -58,6 +65,7 @@ impl Catalog {
             incarnation: Incarnation(0),
             shards: join.shards,
             state: NodeState::Dead,
+            standing: Standing::default(),
         });
         Reply::Node(id)
     }
@@ -83,6 +91,7 @@ impl Catalog {
             sql_address: announced.sql_address,
             shards: announced.shards,
             state: if node.state == NodeState::Draining { NodeState::Draining } else { NodeState::Live },
+            standing: Standing { is_lost: false, ..node.standing.clone() },
             ..node.clone()
         };
         if start.incarnation == node.incarnation {
@@ -90,13 +99,16 @@ impl Catalog {
             let message = format!("start {} of node {id} is known from another process", start.incarnation);
             return if same { Ok(Reply::Done) } else { Err(Refusal::catalog("55000", message)) };
         }
+        if announced.log_end == LogEnd::Lost {
+            return Err(Refusal::Protocol("a node with an empty disk joins under a new id".to_owned()));
+        }
         let is_first = node.incarnation == Incarnation(0) && node.role == NodeRole::Data;
         self.put_node(started);
         if start.mark.is_said() {
             self.marks.insert(id, start.mark);
         }
         // R3: no process may act in an epoch that was given to an earlier incarnation.
-        self.raise_epochs_of(id);
+        self.restart_copies(id, announced.log_end);
         if is_first {
             self.replace_groups();
         }
@@ -129,7 +141,7 @@ impl Catalog {
         if node.state == state || node.state == NodeState::Draining {
             return Ok(Reply::Done);
         }
-        let node = Node { state, ..node.clone() };
+        let node = Node { state, standing: Standing { is_lost: false, ..node.standing.clone() }, ..node.clone() };
         self.put_node(node);
         Ok(Reply::Done)
     }
@@ -137,23 +149,27 @@ impl Catalog {
     pub(super) fn remove_node(&mut self, id: NodeId) -> Outcome {
         let node = self.known_node(id)?;
         let name = node.name.clone();
-        let holds =
-            self.chunks.values().find(|c| c.primary == id || c.in_sync.contains(&id) || c.followers.contains(&id));
-        if let Some(chunk) = holds {
+        if let Some(chunk) = self.chunks_on(id).find(|chunk| chunk.state == ChunkState::Active) {
             let table = self.tables.get(&chunk.table).map_or("", |table| table.name.as_str());
             let message = format!("data node \"{name}\" still holds data for distributed hypertable \"{table}\"");
             return Err(Refusal::catalog("55006", message));
         }
-        // The node may be lost for good. Then no process can tell the decisions of its dropped chunks any more, so
-        // they are forgotten.
-        let decided: Vec<_> =
-            self.dropping.values().filter(|chunk| chunk.primary == id).map(|chunk| chunk.id).collect();
+        self.forget_node(id)?;
+        Ok(Reply::Done)
+    }
+
+    /// Removes a node with its copies. Each of its active chunks must have another in-sync copy.
+    pub(super) fn forget_node(&mut self, id: NodeId) -> Result<(), Refusal> {
+        // The node may be lost for good. Then no process can tell the decisions of the dropped chunks that only it
+        // had, so they are forgotten.
+        let decided: Vec<_> = self.chunks_on(id).filter(|chunk| chunk.in_sync == [id]).map(|chunk| chunk.id).collect();
         self.forget_chunks(&decided)?;
+        self.evict_copies(id);
         self.nodes.remove(&id);
         self.marks.remove(&id);
         self.changed.insert(NounKey::Node(id));
         self.replace_groups();
-        Ok(Reply::Done)
+        Ok(())
     }
 
     pub(super) fn known_node(&self, id: NodeId) -> Result<&Node, Refusal> {

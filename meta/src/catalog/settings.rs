@@ -13,6 +13,10 @@ pub const REPLICATION_FACTOR_DEFAULT: &str = "timescaledb.hypertable_replication
 const REPLICATION_FACTOR_MAX: u32 = 65_536;
 
 impl Catalog {
+    pub(super) fn default_factor(&self) -> u16 {
+        self.setting(REPLICATION_FACTOR_DEFAULT).and_then(|value| value.parse().ok()).unwrap_or(1)
+    }
+
     pub(super) fn set_setting(&mut self, name: String, value: Option<String>) -> Outcome {
         if name.is_empty() {
             return Err(Refusal::catalog("42601", "zero-length delimited identifier"));
@@ -36,8 +40,7 @@ fn check_replication_factor(value: &str) -> Result<(), Refusal> {
     let name = REPLICATION_FACTOR_DEFAULT;
     match value.parse::<u32>() {
         Err(_) => Err(Refusal::catalog("22023", format!("invalid value for parameter \"{name}\": \"{value}\""))),
-        Ok(1) => Ok(()),
-        Ok(2..=REPLICATION_FACTOR_MAX) => Err(Refusal::catalog("0A000", "replication is not available yet")),
+        Ok(1..=REPLICATION_FACTOR_MAX) => Ok(()),
         Ok(factor) => {
             let range = format!("(1 .. {REPLICATION_FACTOR_MAX})");
             let message = format!("{factor} is outside the valid range for parameter \"{name}\" {range}");

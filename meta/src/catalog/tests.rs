@@ -3,6 +3,7 @@
 use meridian_proto::catalog::{NodeState, PlacementGroup, TableKind};
 use meridian_proto::command::{CreateHypertable, CreateTable, JoinNode, SetCompression};
 use meridian_proto::compression::{Compression, CompressionChange, OrderBy};
+use meridian_proto::replicas::LogEnd;
 use meridian_proto::schema::Column;
 use meridian_proto::slot::shard_of;
 use meridian_proto::start::{PastStart, Start};
@@ -30,7 +31,7 @@ impl Lab {
         lab
     }
 
-    fn apply(&mut self, command: Command) -> Outcome {
+    pub fn apply(&mut self, command: Command) -> Outcome {
         self.index += 1;
         self.catalog.apply(self.index, command)
     }
@@ -47,7 +48,7 @@ impl Lab {
         assert_eq!(self.catalog, before, "a refused command changes nothing");
     }
 
-    fn add_data_node(&mut self, number: u64) -> NodeId {
+    pub fn add_data_node(&mut self, number: u64) -> NodeId {
         let Reply::Node(node) = self.ok(join(NodeRole::Data, &format!("d:{number}"))) else { panic!() };
         self.ok(start(node, 1, &format!("d:{number}")));
         node
@@ -79,7 +80,7 @@ fn join(role: NodeRole, address: &str) -> Command {
 
 pub(super) fn start(node: NodeId, incarnation: u64, address: &str) -> Command {
     let start = Start::unmarked(node, Incarnation(incarnation));
-    Command::StartNode { start, address: address.into(), sql_address: None, shards: 2 }
+    Command::StartNode { start, address: address.into(), sql_address: None, shards: 2, log_end: LogEnd::Whole }
 }
 
 fn column(name: &str, sql_type: SqlType) -> Column {
@@ -106,7 +107,7 @@ pub(super) fn create_table(name: &str) -> Command {
     Command::CreateTable(create(name))
 }
 
-fn hyper(table: &str, space: &[(&str, Option<u32>)]) -> CreateHypertable {
+pub(super) fn hyper(table: &str, space: &[(&str, Option<u32>)]) -> CreateHypertable {
     CreateHypertable {
         namespace: "public".into(),
         table: table.into(),
@@ -130,7 +131,7 @@ fn compress(table: &str, segment_by: &[&str]) -> Command {
     Command::SetCompression(SetCompression { namespace: "public".into(), table: table.into(), change })
 }
 
-const WEEK: i64 = 7 * 86_400_000_000;
+pub(super) const WEEK: i64 = 7 * 86_400_000_000;
 
 #[test]
 fn dropped_chunks_make_room_for_new_ones_and_the_others_stay() {
@@ -346,23 +347,21 @@ fn integer_times_have_intervals_of_their_own() {
 }
 
 #[test]
-fn copies_are_refused_while_there_is_no_replication() {
+fn a_hypertable_has_no_more_copies_than_nodes() {
     let mut lab = Lab::new(2);
     lab.ok(create_table("cpu"));
     let with =
         |factor| Command::CreateHypertable(CreateHypertable { replication_factor: Some(factor), ..hyper("cpu", &[]) });
     lab.refused(with(0), "22023", "invalid replication factor");
     lab.refused(with(3), "TS170", "replication factor too large for hypertable \"cpu\"");
-    lab.refused(with(2), "0A000", "replication is not available yet");
     let setting = |value: &str| Command::SetSetting {
         name: settings::REPLICATION_FACTOR_DEFAULT.into(),
         value: Some(value.into()),
     };
-    lab.refused(setting("2"), "0A000", "replication is not available yet");
     assert_eq!(lab.apply(setting("x")).unwrap_err().sqlstate(), "22023");
     assert_eq!(lab.apply(setting("0")).unwrap_err().sqlstate(), "22023");
     lab.ok(setting("1"));
-    lab.ok(with(1));
+    lab.ok(with(2));
     let mut empty = Lab::new(0);
     empty.ok(create_table("cpu"));
     let none = "no data nodes can be assigned to the hypertable";
@@ -491,7 +490,7 @@ fn a_start_on_a_copy_of_the_folder_is_refused_also_after_an_image() {
         };
         let before = before.iter().map(past).collect();
         let start = Start { node: NodeId(1), incarnation: Incarnation(incarnation), mark: StartMark(mark), before };
-        Command::StartNode { start, address: "d:1".into(), sql_address: None, shards: 2 }
+        Command::StartNode { start, address: "d:1".into(), sql_address: None, shards: 2, log_end: LogEnd::Whole }
     };
     lab.ok(marked(2, 20, &[]));
     lab.ok(marked(2, 20, &[]));

@@ -75,6 +75,8 @@ impl Catalog {
         let replicas: Vec<_> = chunk.in_sync.iter().chain(&chunk.followers).collect();
         let unique: BTreeSet<_> = replicas.iter().collect();
         check(unique.len() == replicas.len(), || format!("chunk {id} is on one node twice"))?;
+        let is_followed = !chunk.wanted.is_empty() && chunk.wanted.iter().all(|node| chunk.lists(*node));
+        check(is_followed, || format!("chunk {id} is wanted nowhere, or on a node without a copy"))?;
         let is_data = |id| self.nodes.get(id).is_some_and(|node| node.role == NodeRole::Data);
         check(replicas.iter().all(|id| is_data(*id)), || format!("chunk {id} is on no data node"))
     }

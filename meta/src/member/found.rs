@@ -98,6 +98,7 @@ impl Shared {
             cluster_id: String::new(),
             node_id: 0,
             incarnation: 0,
+            zone: String::new(),
         };
         let mut client = WireClient::new(self.options.channels.channel(address));
         match tokio::time::timeout(ASK_TIMEOUT, client.join(request)).await {
@@ -127,17 +128,8 @@ pub(super) fn refuse_second_init(request: InitRequest, group: &Group) {
 
 /// Checks the replication factor of a new cluster. 0 means that none was given.
 fn check_replication_factor(asked: u32) -> Result<u16, Refusal> {
-    match asked {
-        0 | 1 => Ok(1),
-        factor => {
-            let message = format!("a replication factor of {factor} is not available yet: chunks have one copy");
-            Err(Refusal::Catalog {
-                sqlstate: "0A000".to_owned(),
-                message,
-                hint: Some("Create the cluster with a replication factor of 1.".to_owned()),
-            })
-        }
-    }
+    let factor = i16::try_from(asked.max(1)).map_err(|_| Refusal::catalog("22023", "invalid replication factor"))?;
+    Ok(factor.unsigned_abs())
 }
 
 fn identity_of(response: &wire::JoinResponse) -> Result<Identity, MetaError> {

@@ -5,7 +5,6 @@
 use std::time::Duration;
 
 use futures::future::join_all;
-use meridian_proto::command::Command;
 use meridian_proto::start::Start;
 use meridian_proto::wire;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
@@ -45,6 +44,7 @@ async fn ask(
     addresses: &[String],
 ) -> Result<(), MetaError> {
     let request = wire::StatusRequest {
+        with_placement: false,
         cluster_id: identity.cluster.to_string(),
         start: Some(start.clone().into()),
         stage: wire::StartStage::Starting.into(),
@@ -96,7 +96,7 @@ fn other_name(known: Option<&str>, name: &str) -> Option<String> {
     Some(format!("belongs to node \"{known}\", this process was started as \"{name}\""))
 }
 
-/// The catalog from the folder's image and log, as far as it concerns access nodes.
+/// The catalog from the folder's image and log. All commands count, since the ids of nodes depend on chunks.
 fn access_catalog(opened: &Opened) -> Result<Catalog, MetaError> {
     let image = opened.image.as_ref();
     let decoded = image.map(|image| Catalog::decode(&image.catalog)).transpose();
@@ -105,21 +105,12 @@ fn access_catalog(opened: &Opened) -> Result<Catalog, MetaError> {
     for entry in opened.store.entries(after.., usize::MAX) {
         if let Payload::Command(bytes) = &entry.payload
             && let Some(proposal) = Proposal::decode(bytes)
-            && is_of_nodes(&proposal.command)
         {
             // A command that was refused then is refused again.
             let _ = catalog.apply_proposal(entry.id.index, proposal);
         }
     }
     Ok(catalog)
-}
-
-fn is_of_nodes(command: &Command) -> bool {
-    match command {
-        Command::JoinNode(_) | Command::StartNode { .. } | Command::RemoveNode { .. } => true,
-        Command::Batch(commands) => commands.iter().any(is_of_nodes),
-        _ => false,
-    }
 }
 
 #[cfg(test)]

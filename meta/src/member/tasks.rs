@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use meridian_client::cluster::{Channels, MetaClient};
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::replicas::LogEnd;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, ProducerId, Refusal, Sequence, wire};
 use tokio::sync::{mpsc, watch};
@@ -36,7 +37,7 @@ impl Shared {
         let group = running.group.clone();
         let observed = std::sync::Arc::clone(&running.observed);
         let (voters_max, dead_after) = (self.options.voters_max, self.options.dead_after);
-        self.keep(tokio::spawn(leader::run(group, observed, voters_max, dead_after)));
+        self.keep(tokio::spawn(leader::run(group, observed, voters_max, dead_after, self.options.repair_after)));
         let reporter = Reporter {
             group: running.group.clone(),
             cluster: identity.cluster,
@@ -57,6 +58,7 @@ impl Shared {
             address: self.options.address.clone(),
             sql_address: self.options.sql_address.clone(),
             shards: 0,
+            log_end: LogEnd::Whole,
         };
         loop {
             let announced = if group.reign().is_some() {
@@ -185,7 +187,7 @@ impl Reporter {
             catalog_version: self.group.read(|state| state.catalog.version()).0,
             disk_free_bytes: space.available_bytes,
             disk_used_bytes: space.used_bytes,
-            access_nodes: Vec::new(),
+            ..Default::default()
         }
     }
 
@@ -270,6 +272,7 @@ impl Discovery {
         let is_announced = matches!(&*self.phase.borrow(), Phase::Running(running) if running.is_announced);
         let stage = if is_announced { wire::StartStage::Announced } else { wire::StartStage::Running };
         wire::StatusRequest {
+            with_placement: false,
             cluster_id: self.group.cluster().to_string(),
             start: Some(self.group.own_start().clone().into()),
             stage: stage.into(),

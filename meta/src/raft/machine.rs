@@ -6,7 +6,7 @@ use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
 use meridian_proto::CatalogVersion;
-use meridian_proto::catalog::{NodeRole, Noun, NounKey};
+use meridian_proto::catalog::{NodeRole, NounKey};
 use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, BasicNode, Entry as RaftEntry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot,
@@ -188,7 +188,8 @@ impl State {
 
 /// Notes the address of an access node from its catalog entry.
 fn learn(catalog: &Catalog, key: &NounKey, book: &AddressBook) {
-    if let Some(Noun::Node(node)) = catalog.noun(key)
+    if let NounKey::Node(id) = key
+        && let Some(node) = catalog.node(*id)
         && node.role == NodeRole::Access
     {
         book.set(node.id.0, &node.address);
@@ -219,7 +220,9 @@ pub(super) fn from_bytes(bytes: &[u8]) -> std::result::Result<Snapshot<TypeConfi
 
 impl RaftSnapshotBuilder<TypeConfig> for Machine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>> {
-        let image = self.published.read(State::image);
+        let published = self.published();
+        let image = tokio::task::spawn_blocking(move || published.read(State::image)).await;
+        let image = image.map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
         self.save(image).await
     }
 }

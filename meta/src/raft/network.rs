@@ -161,9 +161,15 @@ impl RaftNetwork<TypeConfig> for Peer {
         option: RPCOption,
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
         self.check_awake()?;
-        let body = messages::encode_snapshot(self.envelope(), &vote, *snapshot.snapshot);
+        let sending = async {
+            let mut answer = Vec::new();
+            for body in messages::encode_snapshot(self.envelope(), vote, *snapshot.snapshot) {
+                answer = self.send(messages::SNAPSHOT, body, option.hard_ttl()).await?;
+            }
+            Ok::<_, tonic::Status>(answer)
+        };
         let answer = tokio::select! {
-            answer = self.send(messages::SNAPSHOT, body, option.hard_ttl()) => answer,
+            answer = sending => answer,
             closed = cancel => return Err(closed.into()),
         };
         let answer = answer.map_err(|status| StreamingError::Unreachable(Unreachable::new(&status)))?;

@@ -8,6 +8,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
 
 use super::Phase;
+use crate::catalog::Catalog;
 use crate::raft::Group;
 
 /// Time without a message from the leader after which a member ends its streams, so that their followers choose another
@@ -37,15 +38,16 @@ async fn follow(
     let mut progress = group.progress();
     loop {
         progress.borrow_and_update();
-        let delta = group.read(|state| {
-            // A member that is behind its follower waits: views never go back.
-            (state.catalog.version() > after).then(|| state.history.delta(&state.catalog, after))
-        });
-        if let Some(delta) = delta {
-            after = delta.to;
-            if sender.send(Ok(delta.into())).await.is_err() {
-                return;
-            }
+        // A member that is behind its follower waits: views never go back.
+        if group.read(|state| state.catalog.version()) > after {
+            let delta =
+                group.read(|state| state.history.reaches(after).then(|| state.history.delta(&state.catalog, after)));
+            let sent = match delta {
+                Some(delta) => send(&sender, delta.into()).await,
+                None => send_whole(&sender, &group.read(|state| state.catalog.clone())).await,
+            };
+            let Some(version) = sent else { return };
+            after = version;
             continue;
         }
         let ended = tokio::select! {
@@ -62,4 +64,24 @@ async fn follow(
             return;
         }
     }
+}
+
+/// Returns the delta's version, or `None` if the follower is gone.
+async fn send(sender: &mpsc::Sender<Delta>, delta: wire::CatalogDelta) -> Option<CatalogVersion> {
+    let version = CatalogVersion(delta.to);
+    sender.send(Ok(delta)).await.ok().map(|()| version)
+}
+
+/// Sends a catalog in pieces, each made when the follower has room for it.
+async fn send_whole(sender: &mpsc::Sender<Delta>, catalog: &Catalog) -> Option<CatalogVersion> {
+    let mut pieces = catalog.pieces().peekable();
+    while let Some(changed) = pieces.next() {
+        let is_continued = pieces.peek().is_some();
+        send(
+            sender,
+            wire::CatalogDelta { from: 0, to: catalog.version().0, changed, removed: Vec::new(), is_continued },
+        )
+        .await?;
+    }
+    Some(catalog.version())
 }

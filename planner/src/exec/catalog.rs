@@ -147,6 +147,8 @@ pub(crate) struct StatementCatalog {
     pub named: NamedTables,
     /// Changes by functions that wait for the commit; `None` outside of a transaction block.
     pub deferred: Option<Deferred>,
+    /// Whether the statement stands between BEGIN and COMMIT.
+    pub is_in_block: bool,
 }
 
 /// The stored tables that a transaction has used, in the version that it saw first.

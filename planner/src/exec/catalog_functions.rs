@@ -4,6 +4,7 @@
 
 mod actions;
 mod arguments;
+mod data_nodes;
 mod dimensions;
 mod jobs;
 mod policies;
@@ -26,6 +27,7 @@ use futures::future::BoxFuture;
 use meridian_proto::SqlType;
 use meridian_proto::command::{Command, Reply};
 
+pub(super) use self::data_nodes::node_row;
 pub(super) use self::jobs::alter_job;
 use self::policies::Policy;
 pub(crate) use self::policies::call_of;
@@ -33,7 +35,7 @@ pub(super) use self::views::{JobView, job_errors, job_stats, jobs_view};
 use super::catalog::StatementCatalog;
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
-use crate::outcome::Notice;
+use crate::outcome::{Notice, record_field};
 use crate::sql::calls::hidden_name;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
@@ -96,7 +98,7 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
     let is_it = |function: &&Function| {
         if function.is_procedure { name == hidden_name(function.name) } else { name == function.name }
     };
-    let function = FUNCTIONS.iter().find(is_it)?;
+    let function = FUNCTIONS.iter().chain(data_nodes::FUNCTIONS).find(is_it)?;
     let signature = Signature::variadic_any(Volatility::Volatile);
     let made = CatalogFunction { function, catalog: catalog.clone(), environment: Arc::clone(environment), signature };
     Some(Arc::new(AsyncScalarUDF::new(Arc::new(made)).into_scalar_udf()))
@@ -182,6 +184,17 @@ impl AsyncScalarUDFImpl for CatalogFunction {
         }
         Ok(ColumnarValue::Array(ScalarValue::iter_to_array(answers)?))
     }
+}
+
+/// A row as the text of a record.
+fn record(row: &[ScalarValue], columns: &[(&str, SqlType)], format: &meridian_pgtypes::Format) -> Answer {
+    let mut fields = Vec::with_capacity(row.len());
+    for (value, (_, sql_type)) in row.iter().zip(columns) {
+        let shown =
+            if value.is_null() { None } else { meridian_pgtypes::to_text(sql_type, &value.to_array()?, 0, format) };
+        fields.push(shown.map(|shown| record_field(&shown)).unwrap_or_default());
+    }
+    Ok(ScalarValue::from(format!("({})", fields.join(","))))
 }
 
 /// The value of a function that returns nothing.

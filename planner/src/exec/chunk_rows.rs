@@ -14,7 +14,7 @@ use meridian_proto::command::{Command, Reply};
 use meridian_proto::{ChunkId, NodeId};
 
 use super::catalog::StatementCatalog;
-use super::catalog_functions::{Call, alter_job};
+use super::catalog_functions::{Call, alter_job, node_row};
 use super::relation::{INTERNAL, Relation, chunk_name, qualified_chunk_name};
 use super::virtual_table::{Row, VirtualTable, count, text};
 use crate::error::SqlError;
@@ -42,6 +42,12 @@ async fn read(catalog: StatementCatalog, call: Arc<SetCall>) -> Result<Vec<Row>,
         SetFunction::DropChunks => return drop_chunks(&catalog, &call).await,
         // Tablespaces do not exist.
         SetFunction::ShowTablespaces => return Ok(vec![]),
+        SetFunction::Node(function) => {
+            let (values, environment) = (call.values.clone().into_iter(), Arc::clone(&call.environment));
+            return Ok(vec![
+                node_row(function, Call { name: call.function.name(), catalog, environment, values }).await?,
+            ]);
+        }
         SetFunction::AlterJob => {
             let values = call.values.clone().into_iter();
             let environment = Arc::clone(&call.environment);
@@ -56,7 +62,11 @@ async fn read(catalog: StatementCatalog, call: Arc<SetCall>) -> Result<Vec<Row>,
     let Some(hypertable) = table.hypertable() else { return Ok(vec![]) };
     let look = Look::take(&catalog, &table, hypertable).await?;
     Ok(match call.function {
-        SetFunction::ShowChunks | SetFunction::DropChunks | SetFunction::ShowTablespaces | SetFunction::AlterJob => {
+        SetFunction::ShowChunks
+        | SetFunction::DropChunks
+        | SetFunction::ShowTablespaces
+        | SetFunction::AlterJob
+        | SetFunction::Node(_) => {
             vec![]
         }
         SetFunction::ChunkCompressionStats => look.compression_stats(),
@@ -232,9 +242,9 @@ pub(super) fn node_name(catalog: &StatementCatalog, node: NodeId) -> String {
     catalog.view.node(node).map_or_else(|| node.to_string(), |node| node.name.clone())
 }
 
-/// Names of the data nodes on which a table's chunks are placed, sorted.
+/// Names of the data nodes that are attached to a table, sorted.
 pub(super) fn data_nodes_of(catalog: &StatementCatalog, table: &Table) -> BTreeSet<String> {
     let group = catalog.view.group(table.group);
-    let nodes = group.into_iter().flat_map(|group| group.slots.iter().flatten());
-    nodes.map(|node| node_name(catalog, *node)).collect()
+    let nodes = catalog.view.data_nodes().filter(|node| group.is_some_and(|group| group.is_attached(node.id)));
+    nodes.map(|node| node.name.clone()).collect()
 }

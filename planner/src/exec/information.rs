@@ -224,7 +224,7 @@ const DATA_NODES: Columns = &[("node_name", SqlType::Text), ("owner", SqlType::T
 fn data_nodes(catalog: &StatementCatalog) -> Vec<Row> {
     let row = |node: &Arc<meridian_proto::catalog::Node>| {
         let (host, port) = node.address.rsplit_once(':').unwrap_or((&node.address, ""));
-        let is_available = node.state != meridian_proto::catalog::NodeState::Dead;
+        let is_available = node.state != meridian_proto::catalog::NodeState::Dead && !node.standing.is_unavailable;
         let options = [
             format!("host={host}"),
             format!("port={port}"),

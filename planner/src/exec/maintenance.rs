@@ -7,7 +7,7 @@ use std::time::Duration;
 use datafusion::common::Result;
 use futures::FutureExt;
 use futures::future::BoxFuture;
-use meridian_client::cluster::{ChunkSizes, Maintained, Maintenance};
+use meridian_client::cluster::{ChunkSizes, Cluster, Maintained, Maintenance};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::{ChunkId, Refusal};
 use tokio::time::Instant;
@@ -25,9 +25,16 @@ pub(crate) trait Upkeep: fmt::Debug + Send + Sync {
     fn sizes(&self, chunks: Vec<ChunkId>) -> BoxFuture<'static, Result<BTreeMap<ChunkId, ChunkSizes>, Refusal>>;
 
     fn propose(&self, command: Command) -> BoxFuture<'static, Result<Reply, Refusal>>;
+
+    /// The cluster itself, for the functions and views about its nodes.
+    fn cluster(&self) -> Result<&Cluster, Refusal>;
 }
 
 impl Upkeep for ClusterSource {
+    fn cluster(&self) -> Result<&Cluster, Refusal> {
+        Ok(&self.cluster)
+    }
+
     fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>> {
         let cluster = self.cluster.clone();
         async move { cluster.maintain_chunk(chunk, maintenance).await }.boxed()

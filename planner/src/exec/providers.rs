@@ -9,6 +9,7 @@ use meridian_proto::object::{Object, ObjectKind, View};
 
 use super::catalog::{PUBLIC, StatementCatalog};
 use super::chunk_rows::rows_of;
+use super::cluster_views::cluster_view;
 use super::information::{TIMESCALEDB_INFORMATION, information_table};
 use super::system::{self, StatementObjects, system_table};
 use super::upkeep::{self};
@@ -36,7 +37,7 @@ impl Relations for StatementCatalog {
         if let Some((_, rows)) = self.overlay.results.iter().rev().find(|(result, _)| result == name) {
             return Some(Arc::clone(rows));
         }
-        if let Some(table) = system_table(self, schema, name) {
+        if let Some(table) = system_table(self, schema, name).or_else(|| cluster_view(self, schema, name)) {
             return Some(table);
         }
         if schema == Some(TIMESCALEDB_INFORMATION) {

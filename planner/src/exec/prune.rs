@@ -224,6 +224,7 @@ pub(crate) mod tests {
                 incarnation: Incarnation(1),
                 shards: 2,
                 state: NodeState::Live,
+                standing: Default::default(),
             }));
         }
         let mut id = 100;
@@ -250,6 +251,9 @@ pub(crate) mod tests {
             epoch: Epoch(1),
             primary,
             in_sync: vec![primary],
+            suspects: vec![],
+            wanted: vec![],
+            operation: None,
             followers: vec![],
             state: ChunkState::Active,
             shard_turn: 0,

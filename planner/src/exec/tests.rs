@@ -118,6 +118,10 @@ impl FragmentSource for MemorySource {
 
 /// All chunks have 40 rows and 1000 bytes, or 250 bytes when they are compressed.
 impl Upkeep for MemorySource {
+    fn cluster(&self) -> std::result::Result<&meridian_client::cluster::Cluster, Refusal> {
+        Err(Refusal::Unavailable("there is no cluster".to_owned()))
+    }
+
     fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>> {
         let compressed = Arc::clone(&self.compressed);
         async move {
@@ -197,6 +201,7 @@ impl Bench {
             activity: Arc::default(),
             named: NamedTables::default(),
             deferred: None,
+            is_in_block: false,
         };
         let base = base_state(Arc::new(RuntimeEnv::default()), Arc::new(Planner));
         Self { base, catalog, source, zone: zone.to_owned(), environment }

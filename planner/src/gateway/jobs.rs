@@ -180,6 +180,7 @@ mod tests {
 
     fn view(state: NodeState, incarnation: u64) -> CatalogView {
         let node = Node {
+            standing: Default::default(),
             id: NodeId(1),
             role: NodeRole::Access,
             address: String::new(),

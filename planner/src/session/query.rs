@@ -96,6 +96,7 @@ impl Session {
             activity: Arc::clone(&self.gateway.activity),
             named: self.named.clone(),
             deferred: self.transaction.as_ref().map(|open| open.deferred.clone()),
+            is_in_block: self.transaction.as_ref().is_some_and(|open| !open.implicit && !open.is_alone),
         })
     }
 

@@ -1,6 +1,8 @@
 //! TimescaleDB's functions that a gateway answers itself. Their parameters stand here in order, with the defaults of
 //! omitted ones, so that every planned call has its arguments by position.
 
+mod data_nodes;
+
 use datafusion::sql::sqlparser::ast::{
     self, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, ObjectNamePart,
     SelectItem, SetExpr, TableAlias, TableAliasColumnDef, Value, ValueWithSpan,
@@ -215,7 +217,11 @@ pub(crate) fn hidden_name(name: &str) -> String {
 
 impl Callable {
     pub(super) fn find(name: &str) -> Option<&'static Self> {
-        CALLABLES.iter().find(|callable| callable.name == name)
+        CALLABLES
+            .iter()
+            .chain(data_nodes::CALLABLES)
+            .chain(data_nodes::EXPERIMENTAL)
+            .find(|callable| callable.name == name)
     }
 
     /// Puts the arguments in the order of the parameters.
@@ -301,6 +307,7 @@ pub(super) fn function_name(name: &ObjectName) -> Option<String> {
             let name = folded(name)?;
             let is_there = match schema.as_str() {
                 "_timescaledb_functions" | "_timescaledb_internal" => name.starts_with("policy_"),
+                "timescaledb_experimental" => data_nodes::EXPERIMENTAL.iter().any(|of| of.name == name),
                 schema => ["pg_catalog", "public", "timescaledb"].contains(&schema),
             };
             is_there.then_some(name)

@@ -38,17 +38,6 @@ const GENERALIZED_DIMENSION: [&str; 3] = ["hypertable", "dimension", "if_not_exi
 const PARTITIONS: [&str; 3] = ["hypertable", "number_partitions", "dimension_name"];
 const GENERALIZED: [&str; 5] = ["relation", "dimension", "create_default_indexes", "if_not_exists", "migrate_data"];
 
-/// Functions of TimescaleDB that manage data nodes, and the distribution of hypertables over them. They are refused,
-/// since data nodes join by themselves here.
-const NODE_FUNCTIONS: [&str; 6] = [
-    "add_data_node",
-    "delete_data_node",
-    "attach_data_node",
-    "detach_data_node",
-    "alter_data_node",
-    "set_replication_factor",
-];
-
 /// The hypertable call that a query consists of; `None` for any other query.
 pub(super) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError>> {
     let (function, as_table) = sole_function(query)?;
@@ -60,11 +49,6 @@ pub(super) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError
             let FunctionArguments::List(list) = &function.args else { return None };
             let adds = name == "add_dimension";
             return Some(parse_space_call(adds, as_table, &list.args).map(|call| Statement::ChangeSpace(call.into())));
-        }
-        other if NODE_FUNCTIONS.contains(&other) => {
-            let error = SqlError::unsupported(format!("function {other} is not supported"))
-                .with_hint("Data nodes join by themselves: meridian start --role data --join; see meridian node list.");
-            return Some(Err(error));
         }
         _ => return None,
     };
@@ -567,6 +551,5 @@ mod tests {
         assert_eq!(refused("SELECT create_hypertable('t', 'time', partitioning_func => 'f')").sqlstate, "0A000");
         assert_eq!(refused("SELECT create_hypertable('t', 'time', nonsense => 1)").sqlstate, "42883");
         assert_eq!(refused("SELECT create_hypertable('t', 'time', 'd', 0)").sqlstate, "22023");
-        assert_eq!(refused("SELECT add_data_node('dn1', host => 'dn1')").sqlstate, "0A000");
     }
 }

@@ -40,7 +40,7 @@ impl Planning<'_> {
         let args = args.into_iter().map(|arg| self.with_values(arg)).collect::<Result<Vec<_>, _>>()?;
         if args.iter().all(Option::is_some) {
             let mut args = args.into_iter().flatten();
-            if function == SetFunction::AlterJob {
+            if matches!(function, SetFunction::AlterJob | SetFunction::Node(_)) {
                 call.values = args.map(|arg| self.constant(arg)).collect::<Result<_, _>>()?;
                 return self.relations().rows_of(call);
             }

@@ -16,10 +16,32 @@ pub(crate) enum SetFunction {
     DropChunks,
     ShowTablespaces,
     AlterJob,
+    Node(NodeFunction),
     ChunkCompressionStats,
     HypertableCompressionStats,
     HypertableDetailedSize,
     ChunksDetailedSize,
+}
+
+/// A function that changes a data node and returns one row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NodeFunction {
+    Add,
+    Alter,
+    Attach,
+}
+
+impl NodeFunction {
+    pub(crate) fn columns(self) -> Vec<(&'static str, SqlType)> {
+        use SqlType::{Bool, Int4, Text};
+        let flags: &[&'static str] = match self {
+            Self::Add => &["node_created", "database_created", "extension_created"],
+            Self::Alter => &["available"],
+            Self::Attach => return vec![("hypertable_id", Int4), ("node_hypertable_id", Int4), ("node_name", Text)],
+        };
+        let server = [("node_name", Text), ("host", Text), ("port", Int4), ("database", Text)];
+        server.into_iter().chain(flags.iter().map(|flag| (*flag, Bool))).collect()
+    }
 }
 
 /// A call with evaluated arguments.
@@ -38,11 +60,14 @@ pub(crate) struct SetCall {
 }
 
 impl SetFunction {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 11] = [
         Self::ShowChunks,
         Self::DropChunks,
         Self::ShowTablespaces,
         Self::AlterJob,
+        Self::Node(NodeFunction::Add),
+        Self::Node(NodeFunction::Alter),
+        Self::Node(NodeFunction::Attach),
         Self::ChunkCompressionStats,
         Self::HypertableCompressionStats,
         Self::HypertableDetailedSize,
@@ -59,6 +84,9 @@ impl SetFunction {
             Self::DropChunks => "drop_chunks",
             Self::ShowTablespaces => "show_tablespaces",
             Self::AlterJob => "alter_job",
+            Self::Node(NodeFunction::Add) => "add_data_node",
+            Self::Node(NodeFunction::Alter) => "alter_data_node",
+            Self::Node(NodeFunction::Attach) => "attach_data_node",
             Self::ChunkCompressionStats => "chunk_compression_stats",
             Self::HypertableCompressionStats => "hypertable_compression_stats",
             Self::HypertableDetailedSize => "hypertable_detailed_size",
@@ -88,6 +116,7 @@ impl SetFunction {
         let columns = match self {
             Self::ShowChunks | Self::DropChunks | Self::ShowTablespaces => of(&[self.name()], Text),
             Self::AlterJob => alter_job_columns(),
+            Self::Node(function) => function.columns(),
             Self::ChunkCompressionStats => [
                 of(&["chunk_schema", "chunk_name", "compression_status"], Text),
                 of(&BEFORE, Int8),

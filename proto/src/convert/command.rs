@@ -106,6 +106,7 @@ impl From<CreateHypertable> for wire::CreateHypertable {
             space: create.space.into_iter().map(|(column, cells)| wire::SpaceSpec { column, cells }).collect(),
             chunk_interval_us: create.chunk_interval_us,
             replication_factor: create.replication_factor.map(u32::from),
+            may_replicate: true,
             data_nodes: create.data_nodes,
             if_not_exists: create.if_not_exists,
             sealed: create.sealed.into_iter().map(|(chunk, epoch)| sealed_chunk(chunk, epoch)).collect(),
@@ -121,13 +122,15 @@ impl TryFrom<wire::CreateHypertable> for CreateHypertable {
     type Error = ConvertError;
 
     fn try_from(wire: wire::CreateHypertable) -> Result<Self, ConvertError> {
+        // An entry that an earlier release refused must be refused again when its log is replayed, as factor 0 is.
+        let factor = wire.replication_factor.map(|factor| if factor > 1 && !wire.may_replicate { 0 } else { factor });
         Ok(Self {
             namespace: wire.namespace,
             table: wire.table,
             time_column: wire.time_column,
             space: wire.space.into_iter().map(|spec| (spec.column, spec.cells)).collect(),
             chunk_interval_us: wire.chunk_interval_us,
-            replication_factor: wire.replication_factor.map(|n| narrow(n, "replication factor")).transpose()?,
+            replication_factor: factor.map(|n| narrow(n, "replication factor")).transpose()?,
             data_nodes: wire.data_nodes,
             if_not_exists: wire.if_not_exists,
             sealed: wire.sealed.into_iter().map(|sealed| (ChunkId(sealed.chunk), Epoch(sealed.epoch))).collect(),

@@ -1,5 +1,8 @@
 //! `meridian cluster` and `meridian node`: asks the access nodes of a running cluster.
 
+mod moves;
+mod safety;
+
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
@@ -12,6 +15,7 @@ use meridian_proto::{Refusal, wire};
 use serde_json::{Value, json};
 use tokio::time::Instant;
 
+pub use self::moves::{RebalanceArgs, run_rebalance};
 use super::table::Table;
 use super::{OutputArgs, print_json, print_line};
 use crate::failure::Failure;
@@ -53,18 +57,18 @@ fn parse_address(text: &str) -> Result<String, String> {
 #[derive(Debug, Subcommand)]
 pub enum ClusterVerb {
     /// Create a cluster on a first access node that waits for it
-    #[command(after_help = "Example: meridian cluster init --cluster 10.0.0.1:5435 --replication-factor 1")]
+    #[command(after_help = "Example: meridian cluster init --cluster 10.0.0.1:5435 --replication-factor 2")]
     Init {
         #[command(flatten)]
         cluster: ClusterArgs,
         /// Copies of each chunk of a hypertable that does not say; stored as the setting
-        /// timescaledb.hypertable_replication_factor_default. More than 1 is not available yet
+        /// timescaledb.hypertable_replication_factor_default
         #[arg(long, value_name = "COPIES", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=32_767))]
         replication_factor: u32,
         #[command(flatten)]
         output: OutputArgs,
     },
-    /// Show the meta group and all nodes
+    /// Show whether a node may be lost now, the meta group and all nodes
     #[command(after_help = "Example: meridian cluster status --cluster 10.0.0.1:5435 --json")]
     Status {
         #[command(flatten)]
@@ -84,6 +88,9 @@ pub enum NodeVerb {
         #[command(flatten)]
         output: OutputArgs,
     },
+    /// Move all chunks of a data node to the others, so that it can be removed
+    #[command(after_help = "Example: meridian node drain dn4 && meridian node remove dn4")]
+    Drain(moves::DrainArgs),
     /// Take a node out of the cluster; a data node must hold no chunks
     #[command(after_help = "\
 The process of a node that was removed ends by itself, and one with both roles as a whole. To come in again a node needs
@@ -115,7 +122,7 @@ pub fn run_cluster(verb: ClusterVerb) -> Result<(), Failure> {
             print_line(&format!("cluster {} created; its first node is {}", response.cluster_id, response.node))
         }
         ClusterVerb::Status { cluster, output } => {
-            let status = block_on(cluster.status())?;
+            let status = block_on(cluster.placement_status())?;
             if output.json { print_json(&status_json(&status)) } else { print_line(&status_text(&status)) }
         }
     }
@@ -130,6 +137,7 @@ pub fn run_node(verb: NodeVerb) -> Result<(), Failure> {
             }
             print_line(nodes_table(&status).to_string().trim_end())
         }
+        NodeVerb::Drain(args) => block_on(args.run()),
         NodeVerb::Remove { node, cluster_id, cluster } => {
             let removed = block_on(cluster.remove(&node, cluster_id.as_deref()))?;
             print_line(&format!("{removed} is no longer part of the cluster"))
@@ -181,6 +189,11 @@ impl ClusterArgs {
 
     async fn status(&self) -> Result<wire::StatusResponse, Failure> {
         let status = self.client().status(self.deadline()).await;
+        status.map_err(|refusal| self.failure("ask for the status", &refusal))
+    }
+
+    async fn placement_status(&self) -> Result<wire::StatusResponse, Failure> {
+        let status = self.client().placement_status(self.deadline()).await;
         status.map_err(|refusal| self.failure("ask for the status", &refusal))
     }
 
@@ -261,19 +274,31 @@ fn status_text(status: &wire::StatusResponse) -> String {
         ]);
     }
     format!(
-        "cluster  {}\nstate    {}\nleader   {leader}\nterm     {}\ncatalog  version {}, entry {} applied\n\n{members}\n{}",
+        "cluster  {}\nstate    {}\nleader   {leader}\nterm     {}\ncatalog  version {}, entry {} applied\n{}\n{members}\n{}",
         status.cluster_id,
         status.state,
         status.term,
         status.catalog_version,
         status.applied,
+        safety::text(status),
         nodes_table(status).to_string().trim_end()
     )
 }
 
 fn nodes_table(status: &wire::StatusResponse) -> Table {
-    let mut table =
-        Table::new(&["id", "name", "role", "state", "address", "sql", "shards", "chunks", "heartbeat", "disk free"]);
+    let mut table = Table::new(&[
+        "id",
+        "name",
+        "role",
+        "state",
+        "address",
+        "sql",
+        "shards",
+        "chunks",
+        "heartbeat",
+        "disk free",
+        "zone",
+    ]);
     for status in &status.nodes {
         let Some(node) = &status.node else { continue };
         let is_data = role_name(node) == "data";
@@ -288,6 +313,7 @@ fn nodes_table(status: &wire::StatusResponse) -> Table {
             if is_data { status.chunks.to_string() } else { String::new() },
             status.heartbeat_age_ms.map(|age| format!("{age} ms ago")).unwrap_or_default(),
             if status.disk_free_bytes > 0 { gibibytes(status.disk_free_bytes) } else { String::new() },
+            node.zone.clone(),
         ]);
     }
     table
@@ -313,6 +339,7 @@ fn status_json(status: &wire::StatusResponse) -> Value {
         "catalog_version": status.catalog_version,
         "members": members.collect::<Vec<_>>(),
         "nodes": nodes_json(status),
+        "placement": safety::json(status),
     })
 }
 
@@ -327,6 +354,7 @@ fn nodes_json(status: &wire::StatusResponse) -> Vec<Value> {
             "address": node.address,
             "sql_address": node.sql_address,
             "shards": node.shards,
+            "zone": node.zone,
             "chunks": status.chunks,
             "incarnation": node.incarnation,
             "heartbeat_age_ms": status.heartbeat_age_ms,
@@ -335,6 +363,12 @@ fn nodes_json(status: &wire::StatusResponse) -> Vec<Value> {
         }))
     });
     nodes.collect()
+}
+
+/// Names of nodes, separated by commas.
+fn names(status: &wire::StatusResponse, ids: &[u64]) -> String {
+    let nodes = status.nodes.iter().filter_map(|status| status.node.as_ref());
+    nodes.filter(|node| ids.contains(&node.id)).map(|node| node.name.as_str()).collect::<Vec<_>>().join(", ")
 }
 
 fn role_name(node: &wire::Node) -> &'static str {
@@ -347,6 +381,9 @@ fn role_name(node: &wire::Node) -> &'static str {
 
 fn state_name(node: &wire::Node) -> &'static str {
     match wire::NodeState::try_from(node.state) {
+        Ok(wire::NodeState::Live) if node.is_draining => "draining",
+        Ok(wire::NodeState::Live) if node.is_full => "read-only",
+        Ok(wire::NodeState::Live) if node.is_unavailable => "unavailable",
         Ok(wire::NodeState::Live) => "live",
         // The node has joined, and its first process is still starting.
         Ok(wire::NodeState::Dead) if node.incarnation == 0 => "starting",

@@ -45,15 +45,19 @@ Examples:
         #[command(subcommand)]
         verb: cluster::ClusterVerb,
     },
-    /// List and remove nodes
+    /// List, drain and remove nodes
     #[command(after_help = "\
 Examples:
   meridian node list --cluster 10.0.0.1:5435
+  meridian node drain dn4
   meridian node remove dn4")]
     Node {
         #[command(subcommand)]
         verb: cluster::NodeVerb,
     },
+    /// Wait until the chunks are spread evenly, show the moves that this takes, or pause them
+    #[command(after_help = "Example: meridian rebalance --plan")]
+    Rebalance(cluster::RebalanceArgs),
     /// Create certificates for nodes and clients
     #[command(after_help = cert::EXAMPLES)]
     Cert(cert::CertArgs),
@@ -101,6 +105,7 @@ impl Cli {
             Command::Start(args) => start::run(*args),
             Command::Cluster { verb } => cluster::run_cluster(verb),
             Command::Node { verb } => cluster::run_node(verb),
+            Command::Rebalance(args) => cluster::run_rebalance(&args),
             Command::Cert(args) => cert::run(args),
             Command::Demo(args) => crate::demo::run(args),
             Command::Import(args) => crate::import::run(args),

@@ -34,6 +34,12 @@ pub struct ConfigArgs {
     /// Access nodes of the cluster to join, separated by commas
     #[arg(long, value_name = "ADDRESSES")]
     join: Option<String>,
+    /// Rack or zone of the data node; the copies of a chunk lie in different ones
+    #[arg(long)]
+    zone: Option<String>,
+    /// Time after which the copies of a dead data node are replaced
+    #[arg(long, value_name = "TIME")]
+    repair_after: Option<String>,
     /// Address for SQL
     #[arg(long, value_name = "ADDRESS")]
     sql_listen: Option<String>,
@@ -96,6 +102,8 @@ impl ConfigArgs {
             ("--data-dir", "node.data_dir", &self.data_dir),
             ("--certs", "node.certs", &self.certs),
             ("--join", "cluster.join", &self.join),
+            ("--zone", "node.zone", &self.zone),
+            ("--repair-after", "cluster.repair_after", &self.repair_after),
             ("--sql-listen", "sql.listen", &self.sql_listen),
             ("--grpc-listen", "grpc.listen", &self.grpc_listen),
             ("--cluster-listen", "cluster.listen", &self.cluster_listen),

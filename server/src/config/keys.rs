@@ -39,6 +39,12 @@ pub const KEYS: &[Key] = &[
         default: "",
         meaning: "name of the node, unique per role; empty: the cluster names it an1, dn1, ...",
     },
+    Key {
+        name: "node.zone",
+        form: Form::Text,
+        default: "",
+        meaning: "rack or zone of a data node; the copies of a chunk lie in different ones",
+    },
     Key { name: "node.role", form: Form::Choice(ROLES), default: "all", meaning: "what this process is" },
     Key {
         name: "node.data_dir",
@@ -125,7 +131,7 @@ pub const KEYS: &[Key] = &[
         name: "cluster.join",
         form: Form::Addresses,
         default: "",
-        meaning: "access nodes of the cluster to join; empty on its first access node",
+        meaning: "access nodes of the cluster to join; empty on its first access node, and for add_data_node",
     },
     Key {
         name: "cluster.voters",
@@ -144,6 +150,12 @@ pub const KEYS: &[Key] = &[
         form: Form::Duration,
         default: "2s",
         meaning: "silence after which the leader counts a node as dead; the same on every access node",
+    },
+    Key {
+        name: "cluster.repair_after",
+        form: Form::Duration,
+        default: "60s",
+        meaning: "time after which the copies of a dead data node are replaced; the same on every access node",
     },
     Key {
         name: "grpc.listen",

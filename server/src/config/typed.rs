@@ -11,6 +11,7 @@ use crate::failure::Failure;
 pub struct Config {
     pub role: Role,
     pub name: String,
+    pub zone: String,
     pub data_dir: PathBuf,
     /// Folder with the certificates for mutual TLS.
     pub certs: Option<PathBuf>,
@@ -35,6 +36,7 @@ pub struct Config {
     pub voters_max: usize,
     pub heartbeat: Duration,
     pub dead_after: Duration,
+    pub repair_after: Duration,
     /// Address for gRPC and HTTP clients; `None` for a port that the node chooses.
     pub grpc_listen: Option<String>,
     pub admin_listen: String,
@@ -88,6 +90,7 @@ impl Config {
         let config = Self {
             role: Role::from_name(&settings.text("node.role")),
             name: settings.text("node.name"),
+            zone: settings.text("node.zone"),
             data_dir: PathBuf::from(settings.text("node.data_dir")),
             certs: path(settings, "node.certs"),
             sql_listen: settings.text("sql.listen"),
@@ -108,6 +111,7 @@ impl Config {
             voters_max: number(settings, "cluster.voters")?,
             heartbeat: Duration::from_millis(settings.count("cluster.heartbeat")),
             dead_after: Duration::from_millis(settings.count("cluster.dead_after")),
+            repair_after: Duration::from_millis(settings.count("cluster.repair_after")),
             grpc_listen: Some(settings.text("grpc.listen")).filter(|address| !address.is_empty()),
             admin_listen: settings.text("admin.listen"),
             shards: number(settings, "data.shards")?,
@@ -130,11 +134,10 @@ impl Config {
             Origin::Default => Err(Failure::usage(format!("`{key}` {reason}"))),
             origin => Err(Failure::usage(format!("{origin}: `{key}` {reason}"))),
         };
-        if self.role == Role::Data && self.join.is_empty() {
-            return wrong("cluster.join", "must name an access node: a data node has no cluster of its own");
-        }
-        if self.name.len() > NAME_BYTES_MAX || self.name.chars().any(char::is_control) {
-            return wrong("node.name", &format!("must have at most {NAME_BYTES_MAX} bytes, and no control characters"));
+        for (key, name) in [("node.name", &self.name), ("node.zone", &self.zone)] {
+            if name.len() > NAME_BYTES_MAX || name.chars().any(char::is_control) {
+                return wrong(key, &format!("must have at most {NAME_BYTES_MAX} bytes, and no control characters"));
+            }
         }
         if ![1, 3, 5].contains(&self.voters_max) {
             return wrong("cluster.voters", "must be 1, 3 or 5");
@@ -263,10 +266,6 @@ mod tests {
     fn the_whole_is_checked() {
         check(&[], "");
         check(&[("node.role", "data"), ("cluster.join", "a:1")], "");
-        check(
-            &[("node.role", "data")],
-            "`cluster.join` must name an access node: a data node has no cluster of its own",
-        );
         check(&[("cluster.voters", "2")], "--set cluster.voters: `cluster.voters` must be 1, 3 or 5");
         check(
             &[("cluster.listen", "0.0.0.0:5435")],

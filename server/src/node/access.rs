@@ -54,6 +54,7 @@ impl Access {
         options.voters_max = config.voters_max;
         options.heartbeat = config.heartbeat;
         options.dead_after = config.dead_after;
+        options.repair_after = config.repair_after;
         let awaited = awaited(node)?;
         let member = Member::start(options).await.map_err(Failure::failed)?;
         node.services.add(member.service());

@@ -62,6 +62,7 @@ async fn join(node: &Node, cluster: &Cluster) -> Result<(ClusterId, NodeId), Fai
         cluster_id: identity.as_ref().map(|known| known.cluster.to_string()).unwrap_or_default(),
         node_id: identity.as_ref().map_or(0, |known| known.node.0),
         incarnation: identity.as_ref().map_or(0, |known| known.incarnation.0),
+        zone: node.config.zone.clone(),
     };
     loop {
         match cluster.meta.join(request.clone(), Instant::now() + JOIN_TIMEOUT).await {

@@ -4,6 +4,7 @@
 //! <data_dir>/lock     held by the running process, names it
 //! <data_dir>/meta/    an access node's log, vote and catalog images
 //! <data_dir>/data/    a data node's identity and shards
+//! <data_dir>/join     the access nodes of a data node that `add_data_node` has added
 //! <data_dir>/sql/     what running statements of an access node do not hold in memory
 //! ```
 

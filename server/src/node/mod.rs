@@ -7,6 +7,7 @@ mod data;
 mod folder;
 mod grpc;
 mod handshakes;
+mod invitation;
 mod ports;
 mod scheduling;
 mod security;
@@ -165,7 +166,7 @@ impl Node {
         let local = self.channels.listen_local(&self.addresses.cluster_advertised);
         self.grpc = Some(Grpc::start(ports.cluster, local, self.services.clone(), self.channels.credentials())?);
         let meta = MetaClient::new(self.channels.clone(), self.access_addresses());
-        let admin = Admin { health: self.health.clone(), meta, sources: self.sources.clone() };
+        let admin = Admin { health: self.health.clone(), meta: meta.clone(), sources: self.sources.clone() };
         crate::admin::start(ports.admin, admin)?;
         let calls = ports.grpc.map(ClientPort::open).transpose();
         let calls = calls.map_err(|error| Failure::failed(format!("could not listen for gRPC: {error}")))?;
@@ -174,6 +175,9 @@ impl Node {
 
         if self.config.role.has_access() {
             self.access = Some(Access::start(self).await?);
+        } else if self.config.join.is_empty() {
+            invitation::learn_cluster(self).await?;
+            meta.learn_addresses(self.access_addresses());
         }
         let cluster = Cluster::start(self.channels.clone(), self.access_addresses());
         if self.config.role.has_data() {

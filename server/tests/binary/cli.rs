@@ -54,7 +54,7 @@ fn a_cluster_is_created_once() {
 }
 
 #[test]
-fn a_replication_factor_that_is_not_there_yet_is_refused_in_one_line() {
+fn a_wrong_replication_factor_creates_no_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let mut node = Node::new(NodeSpec {
         role: "access",
@@ -66,20 +66,11 @@ fn a_replication_factor_that_is_not_there_yet_is_refused_in_one_line() {
     node.run();
     let address = node.cluster_address();
     let init = |factor: &str| meridian(&["cluster", "init", "--cluster", &address, "--replication-factor", factor]);
-    let refused = init("2");
-    assert_eq!(refused.code, Some(1));
-    assert_eq!(
-        refused.error_line(),
-        format!(
-            "meridian: could not create a cluster at {address}: a replication factor of 2 is not available yet: chunks \
-             have one copy"
-        )
-    );
     for wrong in ["0", "-1", "two"] {
         assert_eq!(init(wrong).code, Some(2), "{wrong}");
     }
-    // The node still waits, and the factor that there is makes a cluster.
-    assert_eq!(init("1").code, Some(0));
+    // The node still waits, and a valid factor makes a cluster.
+    assert_eq!(init("2").code, Some(0));
     node.wait_ready();
 }
 

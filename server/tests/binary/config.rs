@@ -66,7 +66,6 @@ fn a_wrong_value_says_what_is_wanted() {
         (output.code, output.error_line()),
         (Some(2), "meridian: --set: `sql.message_memory` must be at least 1MiB")
     );
-    assert_eq!(meridian(&["start", "--role", "data"]).code, Some(2), "a data node needs --join");
     assert_eq!(meridian(&["config", "check", "--role", "nobody"]).code, Some(2));
     assert_eq!(meridian(&["config", "check", "--config", "/does/not/exist"]).code, Some(2));
     assert_eq!(meridian(&["start", "--no-such-flag"]).code, Some(2));

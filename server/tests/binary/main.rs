@@ -38,6 +38,7 @@ mod migrations;
 mod numerics;
 mod packages;
 mod peers;
+mod placement;
 mod plan_cache;
 mod queries;
 mod random_changes;

@@ -17,7 +17,6 @@ use crate::error::SqlError;
 use crate::exec::actor::role_name;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::virtual_table::{Row, text};
-use crate::outcome::record_field;
 use crate::schedule;
 use crate::sql::set_function::alter_job_columns;
 
@@ -239,11 +238,5 @@ pub(super) fn config_value(job: &Job, catalog: &StatementCatalog) -> ScalarValue
 pub(super) async fn alter_job_record(call: Call) -> Answer {
     let format = Arc::clone(&call.environment.format);
     let Some(row) = alter_job(call).await? else { return Ok(ScalarValue::Utf8(None)) };
-    let mut fields = Vec::with_capacity(row.len());
-    for (value, (_, sql_type)) in row.iter().zip(alter_job_columns()) {
-        let shown =
-            if value.is_null() { None } else { meridian_pgtypes::to_text(&sql_type, &value.to_array()?, 0, &format) };
-        fields.push(shown.map(|shown| record_field(&shown)).unwrap_or_default());
-    }
-    Ok(text(format!("({})", fields.join(","))))
+    super::record(&row, &alter_job_columns(), &format)
 }

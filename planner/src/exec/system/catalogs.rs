@@ -12,7 +12,7 @@ use super::values::Named;
 use super::{comments, constraints, enums, roles, sequences};
 use crate::exec::actor::access_list;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
-use crate::exec::information::TIMESCALEDB_INFORMATION;
+use crate::exec::cluster_views::MERIDIAN_INFORMATION;
 
 /// OIDs of the access methods of tables and indexes in `pg_am`.
 const HEAP: u32 = 2;
@@ -187,9 +187,13 @@ fn members(catalog: &StatementCatalog) -> Vec<Named> {
     let public = schema_oid(PUBLIC);
     let functions = functions().iter().filter(|function| Some(function.schema) == public);
     let functions = functions.map(|function| (PG_PROC, function.oid));
-    let schemas = SCHEMAS.iter().filter(|(_, name)| name.contains("timescaledb")).map(|(oid, _)| (PG_NAMESPACE, *oid));
-    let information = schema_oid(TIMESCALEDB_INFORMATION);
-    let views = of_statement(catalog).into_iter().filter(|relation| Some(relation.schema_oid) == information);
+    let is_own = |schema: &str| {
+        schema_oid(schema).is_some() && (schema.contains("timescaledb") || schema == MERIDIAN_INFORMATION)
+    };
+    let schemas = SCHEMAS.iter().filter(|(_, name)| is_own(name)).map(|(oid, _)| (PG_NAMESPACE, *oid));
+    let views = of_statement(catalog)
+        .into_iter()
+        .filter(|relation| relation.kind == RelationKind::View && is_own(&relation.schema));
     let views = views.map(|view| (PG_CLASS, view.oid));
     let member = |(class, oid): (u32, u32)| {
         vec![

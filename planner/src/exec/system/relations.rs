@@ -18,17 +18,20 @@ use meridian_proto::{RoleId, SqlType, TableId};
 use super::definitions::{Definition, INFORMATION_SCHEMA, PG_CATALOG, definitions};
 use crate::exec::actor::{access_list, role_name};
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
+use crate::exec::cluster_views::{CLUSTER_VIEWS, MERIDIAN_INFORMATION, TIMESCALEDB_EXPERIMENTAL};
 use crate::exec::information::{INFORMATION_VIEWS, TIMESCALEDB_INFORMATION};
 use crate::exec::relation::INTERNAL;
 use crate::sql::plan::Relations;
 
 /// Schemas with their OIDs. For PostgreSQL's own schemas these are PostgreSQL's OIDs.
-pub(super) const SCHEMAS: [(u32, &str); 5] = [
+pub(super) const SCHEMAS: [(u32, &str); 7] = [
     (11, PG_CATALOG),
     (2200, PUBLIC),
     (13_207, INFORMATION_SCHEMA),
     (15_801, INTERNAL),
     (15_802, TIMESCALEDB_INFORMATION),
+    (15_811, TIMESCALEDB_EXPERIMENTAL),
+    (15_812, MERIDIAN_INFORMATION),
 ];
 
 /// OID of the first view in `timescaledb_information`.
@@ -158,10 +161,11 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
         let schema = (schema_of(&object.namespace), object.namespace.as_str());
         Some(RelationRow::of_object(object, schema)?.owned(catalog))
     }));
-    for (oid, view) in (INFORMATION_VIEW_OID..).zip(INFORMATION_VIEWS) {
-        let Some(provider) = catalog.find(Some(TIMESCALEDB_INFORMATION), view) else { continue };
+    let views = (INFORMATION_VIEW_OID..).zip(INFORMATION_VIEWS).map(|(oid, view)| (oid, TIMESCALEDB_INFORMATION, view));
+    for (oid, namespace, view) in views.chain(CLUSTER_VIEWS.map(|view| (view.oid, view.schema, view.name))) {
+        let Some(provider) = catalog.find(Some(namespace), view) else { continue };
         let columns = numbered(provider.schema().fields().iter().map(|field| ColumnRow::of_field(field)));
-        let schema = (schema_of(TIMESCALEDB_INFORMATION), TIMESCALEDB_INFORMATION);
+        let schema = (schema_of(namespace), namespace);
         relations.push(RelationRow::new(oid, schema, view, RelationKind::View, columns));
     }
     relations

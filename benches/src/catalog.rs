@@ -1,0 +1,119 @@
+//! The catalog of a large cluster, without processes: the state machine, the leader's plan, a view and an image.
+
+use std::time::Instant;
+
+use meridian_client::cluster::CatalogView;
+use meridian_meta::catalog::plan::Heard;
+use meridian_meta::catalog::{Catalog, Outcome};
+use meridian_proto::catalog::{CatalogDelta, Cell, NodeRole};
+use meridian_proto::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply};
+use meridian_proto::placement::{NodeChange, PlacementCommand};
+use meridian_proto::replicas::LogEnd;
+use meridian_proto::schema::Column;
+use meridian_proto::start::Start;
+use meridian_proto::{ChunkId, ColumnId, Epoch, Incarnation, NodeId, Slot, SqlType, TableId, TimeUs};
+
+use crate::ingest::Error;
+use crate::report::Figure;
+
+const SLOTS: u32 = 4096;
+
+pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
+    let mut catalog = cluster(nodes)?;
+    let mut times = Times::default();
+    let table = times.of("create a hypertable with two copies", || create_hypertable(&mut catalog))?;
+    let cells = (0..chunks).map(|n| Cell { table, slot: Slot(n % SLOTS), start: TimeUs((n / SLOTS).into()) }).collect();
+    apply(&mut catalog, Command::AllocateChunks { cells, takes_turns: true })?;
+    catalog.take_changed();
+    let mut view = CatalogView::default().apply(&catalog.whole())?;
+    times.of("plan with nothing to do", || catalog.plan(&Heard::default(), true));
+
+    let node = NodeId(nodes / 2);
+    let lose = Command::Placement(PlacementCommand::LoseNodes { nodes: vec![node], doubtful: vec![] });
+    for (name, command) in
+        [("one changed chunk", Command::ReopenChunk { chunk: ChunkId(1), epoch: Epoch(1) }), ("a node's loss", lose)]
+    {
+        // A plan or an image may hold a clone meanwhile, which makes changes dearer.
+        let before = catalog.clone();
+        times.of(&format!("{name}, catalog"), || apply(&mut catalog, command))?;
+        let changed = catalog.take_changed().iter().filter_map(|key| catalog.noun(key)).collect();
+        let delta = CatalogDelta { from: before.version(), to: catalog.version(), changed, removed: vec![] };
+        view = times.of(&format!("{name}, view"), || view.apply(&delta))?;
+    }
+    apply(&mut catalog, Command::Placement(PlacementCommand::AlterNode { node, change: NodeChange::Lost(true) }))?;
+    let health = times.of("plan of the repair", || catalog.plan(&Heard::default(), true)).health;
+    let image = times.of("encode an image", || catalog.encode());
+    times.0.extend([
+        Figure::new("image", image.len() as f64 / 1e6, "MB"),
+        Figure::new("lost a copy", health.under_replicated as f64, "chunks"),
+        Figure::new("without a primary after the entry", health.unavailable as f64, "chunks"),
+    ]);
+    Ok(times.0)
+}
+
+#[derive(Default)]
+struct Times(Vec<Figure>);
+
+impl Times {
+    fn of<T>(&mut self, name: &str, work: impl FnOnce() -> T) -> T {
+        let started = Instant::now();
+        let result = work();
+        self.0.push(Figure::new(name, started.elapsed().as_secs_f64() * 1e3, "ms"));
+        result
+    }
+}
+
+fn apply(catalog: &mut Catalog, command: Command) -> Outcome {
+    catalog.apply(catalog.version().0 + 1, command)
+}
+
+fn cluster(nodes: u64) -> Result<Catalog, Error> {
+    let mut catalog = Catalog::default();
+    for node in 1..=nodes {
+        let (name, address) = (format!("dn{node}"), format!("dn{node}:5435"));
+        let join = JoinNode { role: NodeRole::Data, name, address: address.clone(), sql_address: None, shards: 1 };
+        apply(&mut catalog, Command::JoinNode(join))?;
+        let start = Start::unmarked(NodeId(node), Incarnation(1));
+        apply(
+            &mut catalog,
+            Command::StartNode { start, address, sql_address: None, shards: 1, log_end: LogEnd::Whole },
+        )?;
+    }
+    Ok(catalog)
+}
+
+fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, Error> {
+    let column = |name: &str| Column {
+        id: ColumnId(0),
+        name: name.into(),
+        sql_type: SqlType::Int8,
+        not_null: true,
+        default: None,
+        modifier: None,
+    };
+    let columns = vec![column("time"), column("host")];
+    apply(
+        catalog,
+        Command::CreateTable(CreateTable {
+            namespace: "public".into(),
+            name: "cpu".into(),
+            columns,
+            ..Default::default()
+        }),
+    )?;
+    let create = CreateHypertable {
+        namespace: "public".into(),
+        table: "cpu".into(),
+        time_column: "time".into(),
+        space: vec![("host".into(), Some(SLOTS))],
+        chunk_interval_us: Some(1),
+        replication_factor: Some(2),
+        data_nodes: vec![],
+        if_not_exists: false,
+        sealed: vec![],
+    };
+    match apply(catalog, Command::CreateHypertable(create))? {
+        Reply::Hypertable { table, .. } => Ok(table),
+        reply => Err(format!("no hypertable: {reply:?}").into()),
+    }
+}

@@ -1,0 +1,117 @@
+//! The data nodes and the replication factor of one hypertable. A table that differs from its group gets a group of
+//! its own with the same slots and shards. The leader's plan then moves its chunks.
+
+use meridian_proto::catalog::{Chunk, PlacementGroup, Table};
+use meridian_proto::placement::TableChange;
+use meridian_proto::{GroupId, NodeId, Refusal, TableId};
+
+use super::Catalog;
+use super::data_nodes::with_hint;
+use super::groups::{pinned_key, stays};
+use super::hypertables::check_factor;
+
+impl Catalog {
+    pub(super) fn alter_placement(
+        &mut self,
+        tables: &[TableId],
+        change: TableChange,
+        force: bool,
+    ) -> Result<(), Refusal> {
+        let groups: Result<Vec<_>, _> = tables.iter().map(|table| self.changed_group(*table, change, force)).collect();
+        for (table, group) in tables.iter().zip(groups?) {
+            self.regroup(*table, group);
+        }
+        if let TableChange::ReplicationFactor(_) = change {
+            // The new factor also holds for chunks that were moved or copied by hand.
+            let by_hand = tables.iter().flat_map(|table| self.chunks_of(*table)).filter(|of| of.operation.is_some());
+            for chunk in by_hand.cloned().collect::<Vec<_>>() {
+                self.put_chunk(Chunk { operation: None, ..chunk });
+            }
+            let factor = self.reference_factor();
+            self.replicate_references(|_| factor);
+        }
+        Ok(())
+    }
+
+    /// Gives a table with new dimensions the detached and blocked nodes of its former group.
+    pub(super) fn keep_attachments(&mut self, table: TableId, former: &PlacementGroup) {
+        let group = PlacementGroup::clone(&self.groups[&self.tables[&table].group]);
+        self.regroup(
+            table,
+            PlacementGroup { detached: former.detached.clone(), blocked: former.blocked.clone(), ..group },
+        );
+    }
+
+    fn changed_group(&self, id: TableId, change: TableChange, force: bool) -> Result<PlacementGroup, Refusal> {
+        let table = self.tables.get(&id).ok_or_else(|| Refusal::Conflict(format!("table {id} was dropped")))?;
+        if table.hypertable().is_none() {
+            return Err(Refusal::catalog("TS001", format!("table \"{}\" is not a hypertable", table.name)));
+        }
+        let mut group = PlacementGroup::clone(&self.groups[&table.group]);
+        match change {
+            TableChange::ReplicationFactor(factor) => {
+                check_factor(&table.name, factor, self.data_nodes().filter(|node| stays(&group, node)).count())?;
+                group.replication_factor = factor;
+            }
+            TableChange::Attach(node) => {
+                self.data_node(node)?;
+                group.detached.retain(|other| *other != node);
+                if let Some(pinned) = group.pinned() {
+                    group.key = pinned_key(&group.key, [pinned, vec![node]].concat());
+                }
+            }
+            TableChange::Detach(node) => {
+                insert(&mut group.detached, node);
+                group.blocked.retain(|other| *other != node);
+                self.check_enough(table, &group, force)?;
+            }
+            TableChange::Block(node) => {
+                insert(&mut group.blocked, node);
+                self.check_enough(table, &group, force)?;
+            }
+            TableChange::Allow(node) => group.blocked.retain(|other| *other != node),
+        }
+        Ok(group)
+    }
+
+    /// Checks that new chunks can have all their copies, or with `force` one.
+    fn check_enough(&self, table: &Table, group: &PlacementGroup, force: bool) -> Result<(), Refusal> {
+        let usable = self.data_nodes().filter(|node| stays(group, node) && !group.blocked.contains(&node.id)).count();
+        if usable >= usize::from(group.replication_factor) || (force && usable > 0) {
+            return Ok(());
+        }
+        let message = format!("insufficient number of data nodes for distributed hypertable \"{}\"", table.name);
+        let hint =
+            if usable > 0 { "With force => true, chunks get fewer copies." } else { "Attach another data node first." };
+        Err(with_hint("TS170", message, hint))
+    }
+
+    /// Puts a table into a group like `wanted`. Tables that are changed alike come together again.
+    fn regroup(&mut self, id: TableId, mut wanted: PlacementGroup) {
+        let table = Table::clone(&self.tables[&id]);
+        let (former, replication_factor) = (table.group, wanted.replication_factor);
+        let alike = self.groups.values().find(|of| {
+            (of.origin, &of.key, of.replication_factor) == (wanted.origin, &wanted.key, replication_factor)
+                && (&of.detached, &of.blocked) == (&wanted.detached, &wanted.blocked)
+        });
+        let group = match alike {
+            Some(alike) if alike.id == former => return,
+            Some(alike) => alike.id,
+            None => {
+                self.counters.group += 1;
+                let id = GroupId(self.counters.group);
+                wanted.slots = self.place_group(&wanted, false);
+                self.put_group(PlacementGroup { id, ..wanted });
+                id
+            }
+        };
+        self.put_table(Table { group, replication_factor, ..table });
+        self.drop_group_if_unused(former);
+    }
+}
+
+fn insert(nodes: &mut Vec<NodeId>, node: NodeId) {
+    if let Err(at) = nodes.binary_search(&node) {
+        nodes.insert(at, node);
+    }
+}

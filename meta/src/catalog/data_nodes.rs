@@ -1,0 +1,147 @@
+//! Draining, deleting and replacing data nodes. None of them takes a chunk's last copy.
+
+use meridian_proto::catalog::{Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup, Standing};
+use meridian_proto::placement::NodeChange;
+use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal};
+
+use super::Catalog;
+use super::groups::{is_reference, pinned_key, stays};
+
+impl Catalog {
+    pub(super) fn data_node(&self, id: NodeId) -> Result<&Node, Refusal> {
+        match self.known_node(id)? {
+            node if node.role == NodeRole::Data => Ok(node),
+            node => Err(Refusal::catalog("42809", format!("\"{}\" is not a data node", node.name))),
+        }
+    }
+
+    pub(super) fn alter_node(&mut self, id: NodeId, change: NodeChange) -> Result<(), Refusal> {
+        let mut node = self.data_node(id)?.clone();
+        match change {
+            NodeChange::Address(address) => {
+                if let Some(other) = self.data_nodes().find(|other| other.id != id && other.address == address) {
+                    return Err(Refusal::catalog(
+                        "42710",
+                        format!("{address} is the address of data node \"{}\"", other.name),
+                    ));
+                }
+                node.address = address;
+            }
+            NodeChange::Zone(zone) => node.standing.zone = zone,
+            NodeChange::Draining(true) => {
+                self.check_spare(&node)?;
+                if node.state != NodeState::Live {
+                    self.check_other_copies(&node)?;
+                }
+                node.standing.is_draining = true;
+            }
+            NodeChange::Draining(false) => node.standing.is_draining = false,
+            NodeChange::Unavailable(is) => node.standing.is_unavailable = is,
+            NodeChange::Full(is) => node.standing.is_full = is,
+            NodeChange::Lost(is) => node.standing.is_lost = is && node.state == NodeState::Dead,
+        }
+        if node != *self.nodes[&id] {
+            self.put_node(node);
+        }
+        Ok(())
+    }
+
+    pub(super) fn delete_node(&mut self, id: NodeId, force: bool) -> Result<(), Refusal> {
+        let node = self.data_node(id)?;
+        self.check_other_copies(node)?;
+        if !force {
+            if let Some(chunk) = self.active_chunks_on(id).next() {
+                let (name, table) = (&node.name, &self.tables[&chunk.table].name);
+                let message = format!("data node \"{name}\" still holds data for distributed hypertable \"{table}\"");
+                return Err(with_hint("TS504", message, "Empty it with `meridian node drain`, or use force => true."));
+            }
+            self.check_spare(node)?;
+        }
+        self.forget_node(id)
+    }
+
+    /// Lets a node with an empty folder take a dead one's place. The new id fences the old folder, should it come back.
+    pub(super) fn replace_node(&mut self, old: NodeId) -> Result<NodeId, Refusal> {
+        let node = self.data_node(old)?.clone();
+        if node.state == NodeState::Live {
+            return Err(Refusal::catalog("42710", format!("data node \"{}\" already exists", node.name)));
+        }
+        if let Some(chunk) = self.active_chunks_on(old).find(|chunk| chunk.in_sync == [old]) {
+            let (name, table) = (&node.name, &self.tables[&chunk.table].name);
+            let message =
+                format!("data node \"{name}\" already exists, and has the only copy of a chunk of \"{table}\"");
+            return Err(Refusal::catalog("42710", message));
+        }
+        // The other copies may come back soon, as after a power cut.
+        self.check_other_copies(&node).map_err(|refusal| Refusal::Unavailable(refusal.to_string()))?;
+        self.counters.node += 1;
+        let id = NodeId(self.counters.node);
+        let standing = Standing { is_full: false, is_lost: false, ..node.standing.clone() };
+        self.put_node(Node { id, incarnation: Incarnation(0), standing, ..node });
+        let changed = self
+            .groups
+            .values()
+            .filter_map(|group| Some(with_successor(group, old, id)).filter(|next| *next != **group));
+        for group in changed.collect::<Vec<_>>() {
+            self.put_group(group);
+        }
+        self.forget_node(old)?;
+        Ok(id)
+    }
+
+    /// Number of chunks on a node. A draining node is not empty while others may need the decisions of dropped ones.
+    #[must_use]
+    pub fn copy_count(&self, node: &Node) -> usize {
+        let copies = self.copies.range((node.id, ChunkId(0))..=(node.id, ChunkId(u64::MAX)));
+        let is_asked = node.standing.is_draining && node.state == NodeState::Live;
+        copies.filter(|(_, chunk)| is_asked || !self.dropping.contains_key(chunk)).count()
+    }
+
+    fn active_chunks_on(&self, node: NodeId) -> impl Iterator<Item = &Chunk> {
+        self.chunks_on(node).map(|chunk| &**chunk).filter(|chunk| chunk.state == ChunkState::Active)
+    }
+
+    /// Checks that each in-sync copy on a node has a twin on a live one.
+    fn check_other_copies(&self, node: &Node) -> Result<(), Refusal> {
+        let has_twin = |chunk: &Chunk| chunk.in_sync.iter().any(|other| *other != node.id && self.lives(*other));
+        let last = self.active_chunks_on(node.id).find(|chunk| chunk.in_sync.contains(&node.id) && !has_twin(chunk));
+        let Some(chunk) = last else { return Ok(()) };
+        let (name, table) = (&node.name, &self.tables[&chunk.table].name);
+        let message =
+            format!("insufficient number of data nodes: \"{name}\" has the last copy of a chunk of \"{table}\"");
+        Err(with_hint("TS170", message, "Drain the node while it runs, or drop the chunks that were lost with it."))
+    }
+
+    /// Checks that every table has enough nodes without this one. Reference tables make do with fewer copies.
+    fn check_spare(&self, node: &Node) -> Result<(), Refusal> {
+        for table in self.tables.values() {
+            let group = &self.groups[&table.group];
+            let needed = if is_reference(group) { 1 } else { usize::from(group.replication_factor) };
+            let others =
+                self.data_nodes().filter(|other| other.id != node.id && stays(group, other) && !other.standing.is_lost);
+            if stays(group, node) && others.take(needed).count() < needed {
+                let message = format!(
+                    "insufficient number of data nodes: \"{}\" needs {needed} other than \"{}\"",
+                    table.name, node.name
+                );
+                return Err(with_hint("TS170", message, "Add a data node, or lower the replication factor."));
+            }
+        }
+        Ok(())
+    }
+}
+
+/// A group in which `new` has the place of `old`.
+fn with_successor(group: &PlacementGroup, old: NodeId, new: NodeId) -> PlacementGroup {
+    let (mut next, mut pinned) = (group.clone(), group.pinned());
+    let lists = next.slots.iter_mut().chain([&mut next.detached, &mut next.blocked]).chain(pinned.as_mut());
+    lists.flatten().filter(|node| **node == old).for_each(|node| *node = new);
+    if let Some(pinned) = pinned {
+        next.key = pinned_key(&group.key, pinned);
+    }
+    next
+}
+
+pub(super) fn with_hint(sqlstate: &str, message: String, hint: &str) -> Refusal {
+    Refusal::Catalog { sqlstate: sqlstate.to_owned(), message, hint: Some(hint.to_owned()) }
+}

@@ -1,0 +1,66 @@
+//! Moves and copies of single chunks by hand. They set the wanted nodes, as the leader's plan does.
+
+use meridian_proto::Refusal;
+use meridian_proto::catalog::Chunk;
+use meridian_proto::placement::MoveChunk;
+
+use super::Catalog;
+use super::groups::accepts;
+use crate::failover;
+
+impl Catalog {
+    pub(super) fn move_chunk(&mut self, asked: MoveChunk) -> Result<(), Refusal> {
+        let unknown = || Refusal::catalog("42P01", format!("chunk {} does not exist", asked.chunk));
+        let chunk = Chunk::clone(self.chunks.get(&asked.chunk).ok_or_else(unknown)?);
+        self.check_move(&chunk, &asked)?;
+        let mut wanted = chunk.wanted.clone();
+        match wanted.iter_mut().find(|node| **node == asked.source && !asked.keeps_source) {
+            Some(source) => *source = asked.destination,
+            None => wanted.push(asked.destination),
+        }
+        self.put_chunk(Chunk { operation: Some(asked.operation), ..chunk });
+        self.change_replicas(asked.chunk, |_, set| failover::intend(&set, wanted));
+        Ok(())
+    }
+
+    fn check_move(&self, chunk: &Chunk, asked: &MoveChunk) -> Result<(), Refusal> {
+        let (source, target) = (self.data_node(asked.source)?, self.data_node(asked.destination)?);
+        let table = &self.tables[&chunk.table];
+        let group = &self.groups[&table.group];
+        let (id, from, to) = (chunk.id, &source.name, &target.name);
+        let (sqlstate, message) = if source.id == target.id {
+            ("22023", "source and destination data node match".to_owned())
+        } else if !chunk.is_settled() {
+            ("55006", format!("chunk {id} is being moved or repaired"))
+        } else if !chunk.lists(source.id) {
+            ("22023", format!("chunk {id} does not exist on source data node \"{from}\""))
+        } else if chunk.lists(target.id) {
+            ("22023", format!("chunk {id} already exists on destination data node \"{to}\""))
+        } else if !group.is_attached(target.id) {
+            ("TS173", format!("data node \"{to}\" is not attached to hypertable \"{}\"", table.name))
+        } else if !accepts(group, target) {
+            let reason = if group.blocked.contains(&target.id) { "blocked" } else { target.condition() };
+            ("55000", format!("data node \"{to}\" takes no new chunks: it is {reason}"))
+        } else if self.sound_copies(chunk).next().is_none() {
+            ("55000", format!("chunk {id} has no copy on a live data node"))
+        } else {
+            return Ok(());
+        };
+        Err(Refusal::catalog(sqlstate, message))
+    }
+
+    /// Calls off an operation whose new copy is not in sync yet. Any other one ends by itself.
+    pub(super) fn cancel_move(&mut self, operation: &str) -> Result<(), Refusal> {
+        let named = self.chunks.values().filter(|chunk| chunk.operation.as_deref() == Some(operation));
+        let chunks: Vec<Chunk> = named.map(|chunk| Chunk::clone(chunk)).collect();
+        if chunks.is_empty() {
+            return Err(Refusal::catalog("22023", format!("chunk copy operation \"{operation}\" does not exist")));
+        }
+        for chunk in chunks.into_iter().filter(|chunk| !chunk.followers.is_empty()) {
+            let id = chunk.id;
+            self.put_chunk(Chunk { operation: None, ..chunk });
+            self.change_replicas(id, |_, set| failover::intend(&set, set.in_sync.clone()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,320 @@
+//! The leader's plan: where slots and chunks should be, and the next steps there. It is a pure function of the catalog
+//! and of heartbeats, so a new leader goes on where the last one stopped.
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use meridian_proto::catalog::{Chunk, Node, NodeState, PlacementGroup};
+use meridian_proto::placement::{ChunkStep, PlacementCommand};
+use meridian_proto::replicas::LogPosition;
+use meridian_proto::{ChunkId, Epoch, GroupId, NodeId};
+
+use super::Catalog;
+use super::groups::{accepts, candidates, is_reference, is_rotating, stays};
+use crate::failover;
+use crate::placement::{Placement, Problem, place};
+
+/// The setting that exists while balancing is paused.
+pub const BALANCING: &str = "meridian.balancing";
+/// Most chunks that a node is asked to send or receive at a time. Repairs have as many places again.
+const COPIES_PER_NODE_MAX: usize = 16;
+/// Most steps in one entry: 4,096 x 20 bytes = 80 KiB.
+const STEPS_MAX: usize = 4096;
+/// Chunks by which the nodes of a table without a space key may always differ. Gaps in time cause such differences.
+const UNEVEN_CHUNKS_MAX: usize = 2;
+
+/// What the leader knows from heartbeats alone.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Heard {
+    /// The ends of the logs of suspects, with the epochs in which they were reported (R27).
+    pub log_ends: BTreeMap<(ChunkId, NodeId), (Epoch, LogPosition)>,
+    /// Nodes that have just come back. They get no office for the sake of balance, since they may fail again.
+    pub unsteady: BTreeSet<NodeId>,
+}
+
+#[derive(Debug, Default)]
+pub struct Plan {
+    pub health: Health,
+    /// Running and waiting moves, the most urgent first.
+    pub moves: Vec<Move>,
+    slots: Vec<(GroupId, Placement)>,
+    steps: Vec<ChunkStep>,
+}
+
+#[derive(Debug, Default, PartialEq, Eq)]
+pub struct Health {
+    pub chunks: u64,
+    pub under_replicated: u64,
+    /// Chunks without a live primary.
+    pub unavailable: u64,
+    /// Number of chunks whose only sound copy is on a node.
+    pub last_copies: BTreeMap<NodeId, u64>,
+}
+
+/// A chunk whose in-sync copies are not where they should be.
+#[derive(Debug)]
+pub struct Move {
+    pub chunk: Arc<Chunk>,
+    pub target: Vec<NodeId>,
+    pub reason: Reason,
+    /// Whether the data nodes are at work on it. Otherwise it waits for its turn, or for a node.
+    pub is_running: bool,
+    sound_count: usize,
+}
+
+/// Reasons for moves, the most urgent first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Reason {
+    Repair,
+    Drain,
+    Manual,
+    Balance,
+}
+
+impl Reason {
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Repair => "repair",
+            Self::Drain => "drain",
+            Self::Manual => "manual",
+            Self::Balance => "balance",
+        }
+    }
+}
+
+impl Plan {
+    /// The commands that are due now.
+    #[must_use]
+    pub fn into_commands(self) -> Vec<PlacementCommand> {
+        let slots = self.slots.into_iter().map(|(group, slots)| PlacementCommand::PlaceSlots { group, slots });
+        slots.chain(self.steps.chunks(STEPS_MAX).map(|steps| PlacementCommand::Steer(steps.to_vec()))).collect()
+    }
+}
+
+impl Catalog {
+    #[must_use]
+    pub fn is_balancing_paused(&self) -> bool {
+        self.setting(BALANCING).is_some()
+    }
+
+    /// Makes a plan in one pass over all chunks. Without `may_balance` it only repairs and drains.
+    #[must_use]
+    pub fn plan(&self, heard: &Heard, may_balance: bool) -> Plan {
+        let mut chunks: BTreeMap<GroupId, Vec<&Arc<Chunk>>> = BTreeMap::new();
+        for chunk in self.chunks.values() {
+            chunks.entry(self.tables[&chunk.table].group).or_default().push(chunk);
+        }
+        let mut planner =
+            Planner { catalog: self, heard, may_balance, loads: self.slots_per_node(None), plan: Plan::default() };
+        for group in self.groups.values() {
+            planner.plan_group(group, &chunks.remove(&group.id).unwrap_or_default());
+        }
+        self.dropping.values().for_each(|chunk| planner.plan_primary(chunk));
+        planner.start_moves();
+        planner.plan
+    }
+}
+
+struct Planner<'a> {
+    catalog: &'a Catalog,
+    heard: &'a Heard,
+    may_balance: bool,
+    /// Number of slots that each node leads.
+    loads: BTreeMap<NodeId, u64>,
+    plan: Plan,
+}
+
+impl Planner<'_> {
+    fn plan_group(&mut self, group: &PlacementGroup, chunks: &[&Arc<Chunk>]) {
+        let staying: Vec<NodeId> =
+            self.catalog.data_nodes().filter(|node| stays(group, node)).map(|node| node.id).collect();
+        let factor = usize::from(group.replication_factor);
+        let copies = if is_reference(group) { factor.min(staying.len().max(1)) } else { factor };
+        let (slots, homes) = if is_rotating(group) {
+            (vec![staying], self.place_chunks(group, chunks))
+        } else {
+            let slots = place(&self.problem(group, &group.slots), &group.slots);
+            (slots.clone(), slots)
+        };
+        let is_whole =
+            |home: &Vec<NodeId>| home.len() == copies && home.iter().all(|node| accepts(group, self.node(*node)));
+        let whole: Vec<bool> = homes.iter().map(is_whole).collect();
+        for (number, chunk) in chunks.iter().enumerate() {
+            let at = if is_rotating(group) { number } else { chunk.slot.0 as usize };
+            let is_at_home = whole[at] && chunk.wanted == homes[at] && chunk.is_settled();
+            if is_at_home && chunk.primary == chunk.wanted[0] && chunk.suspects.is_empty() {
+                self.plan.health.count(&chunk.in_sync, chunk.primary, copies);
+            } else {
+                self.plan_chunk(group, chunk, &homes[at], copies);
+            }
+        }
+        if slots != group.slots {
+            // Without this, all reference tables of a drained node would go to the same one.
+            slots.iter().filter_map(|nodes| nodes.first()).for_each(|node| *self.loads.entry(*node).or_default() += 1);
+            self.plan.slots.push((group.id, slots));
+        }
+    }
+
+    fn problem(&self, group: &PlacementGroup, current: &Placement) -> Problem {
+        let holders: BTreeSet<NodeId> = current.iter().flatten().copied().collect();
+        let nodes = self
+            .catalog
+            .data_nodes()
+            .filter(|node| accepts(group, node) || (keeps(group, node) && holders.contains(&node.id)));
+        Problem {
+            candidates: candidates(nodes, &self.loads, |node| accepts(group, node)),
+            slot_count: current.len(),
+            copies: group.replication_factor.into(),
+            may_move: self.may_balance,
+        }
+    }
+
+    /// Places the chunks of a table without a space key, each like a slot.
+    fn place_chunks(&self, group: &PlacementGroup, chunks: &[&Arc<Chunk>]) -> Placement {
+        let current: Placement = chunks.iter().map(|chunk| chunk.wanted.clone()).collect();
+        let mut problem = self.problem(group, &current);
+        // New chunks go to the nodes in turn, whatever their shards.
+        problem.candidates.iter_mut().for_each(|candidate| candidate.weight = 1);
+        let mut counts: BTreeMap<NodeId, usize> = problem.candidates.iter().map(|of| (of.node, 0)).collect();
+        for node in chunks.iter().filter(|chunk| chunk.operation.is_none()).flat_map(|chunk| &chunk.wanted) {
+            counts.entry(*node).and_modify(|count| *count += 1);
+        }
+        let (least, most) = (counts.values().min().unwrap_or(&0), counts.values().max().unwrap_or(&0));
+        let has_zones = problem.copies > 1 && problem.candidates.iter().any(|candidate| candidate.zone.is_some());
+        problem.may_move &= has_zones || most - least > UNEVEN_CHUNKS_MAX;
+        place(&problem, &current)
+    }
+
+    fn plan_chunk(&mut self, group: &PlacementGroup, chunk: &Arc<Chunk>, home: &[NodeId], copies: usize) {
+        let sound: Vec<NodeId> = self.catalog.sound_copies(chunk).collect();
+        self.plan.health.count(&sound, chunk.primary, copies);
+        self.plan_primary(chunk);
+        if !sound.contains(&chunk.primary) {
+            return;
+        }
+        let target = self.pick_target(group, chunk, home, copies);
+        if target == chunk.wanted && chunk.is_settled() {
+            return;
+        }
+        let reason = if sound.len() < copies {
+            Reason::Repair
+        } else if chunk.nodes().any(|node| !stays(group, self.node(node))) {
+            Reason::Drain
+        } else if chunk.operation.is_some() {
+            Reason::Manual
+        } else {
+            Reason::Balance
+        };
+        let is_running = target == chunk.wanted && target.iter().all(|node| self.catalog.lives(*node));
+        self.plan.moves.push(Move { chunk: Arc::clone(chunk), target, reason, is_running, sound_count: sound.len() });
+    }
+
+    /// The nodes on which a chunk should be, the preferred primary first. `home` has those of its slot.
+    fn pick_target(&self, group: &PlacementGroup, chunk: &Chunk, home: &[NodeId], copies: usize) -> Vec<NodeId> {
+        let count = if chunk.operation.is_some() { copies.max(chunk.wanted.len()) } else { copies };
+        let is_kept =
+            |id: &&NodeId| chunk.lists(**id) && stays(group, self.node(**id)) && !self.node(**id).standing.is_lost;
+        let mut target = Vec::with_capacity(count);
+        if self.may_balance && chunk.operation.is_none() {
+            fill(&mut target, count, home.iter().filter(|node| is_kept(node) || accepts(group, self.node(**node))));
+        }
+        fill(&mut target, count, chunk.wanted.iter().chain(&chunk.in_sync).filter(is_kept));
+        self.catalog.add_copies(group, &mut target, copies, home);
+        self.catalog.add_spare_copies(group, &mut target, copies, chunk.slot);
+        // Without a better node, a copy stays on a draining one, or waits for a lost one.
+        fill(&mut target, copies, chunk.in_sync.iter().chain(&chunk.wanted).filter(|node| group.is_attached(**node)));
+        if target.is_empty() { chunk.wanted.clone() } else { target }
+    }
+
+    /// Replaces a primary that is dead, suspect or moved away, or else one that has a better backup.
+    fn plan_primary(&mut self, chunk: &Chunk) {
+        let end = |node: &NodeId| match self.heard.log_ends.get(&(chunk.id, *node)) {
+            _ if chunk.in_sync.len() == 1 || !chunk.suspects.contains(node) => Some((*node, LogPosition::default())),
+            Some((epoch, end)) if *epoch == chunk.epoch => Some((*node, *end)),
+            _ => None,
+        };
+        let live = chunk.in_sync.iter().filter(|node| self.catalog.lives(**node)).filter_map(end).collect();
+        let promoted = failover::promote(&chunk.replicas(), &live).map(|next| next.primary);
+        if let Some(primary) = self.pick_better_primary(chunk).or(promoted) {
+            self.plan.steps.push(ChunkStep {
+                chunk: chunk.id,
+                epoch: chunk.epoch,
+                primary,
+                wanted: chunk.wanted.clone(),
+            });
+        }
+    }
+
+    fn pick_better_primary(&self, chunk: &Chunk) -> Option<NodeId> {
+        let is_fit = |id: NodeId| {
+            let Node { state, standing, .. } = self.node(id);
+            let is_sound = chunk.in_sync.contains(&id) && !chunk.suspects.contains(&id);
+            is_sound && *state == NodeState::Live && !standing.is_full && !standing.is_unavailable
+        };
+        let best = chunk.wanted.iter().copied().find(|node| is_fit(*node)).filter(|node| *node != chunk.primary)?;
+        let is_calm = self.may_balance && chunk.followers.is_empty() && !self.heard.unsteady.contains(&best);
+        (is_calm || !is_fit(chunk.primary)).then_some(best)
+    }
+
+    /// Starts waiting moves, the most endangered chunks first, as far as their nodes have room.
+    fn start_moves(&mut self) {
+        let Plan { moves, steps, .. } = &mut self.plan;
+        moves.sort_by_key(|of| (of.reason, of.sound_count, of.chunk.id));
+        let mut busy: BTreeMap<(NodeId, bool), usize> = BTreeMap::new();
+        for end in moves.iter().filter(|of| of.is_running).flat_map(Move::ends) {
+            *busy.entry(end).or_default() += 1;
+        }
+        for waiting in moves.iter().filter(|of| of.target != of.chunk.wanted) {
+            let ends = waiting.ends();
+            if ends.iter().all(|end| busy.get(end).is_none_or(|count| *count < COPIES_PER_NODE_MAX)) {
+                ends.into_iter().for_each(|end| *busy.entry(end).or_default() += 1);
+                let Chunk { id: chunk, epoch, primary, .. } = *waiting.chunk;
+                steps.push(ChunkStep { chunk, epoch, primary, wanted: waiting.target.clone() });
+            }
+        }
+    }
+
+    fn node(&self, id: NodeId) -> &Node {
+        &self.catalog.nodes[&id]
+    }
+}
+
+impl Move {
+    /// The nodes that send or receive files for this move, each with whether it is a repair.
+    fn ends(&self) -> Vec<(NodeId, bool)> {
+        let mut nodes: Vec<NodeId> =
+            self.target.iter().copied().filter(|node| !self.chunk.in_sync.contains(node)).collect();
+        if !nodes.is_empty() {
+            nodes.push(self.chunk.primary);
+        }
+        nodes.into_iter().map(|node| (node, self.reason == Reason::Repair)).collect()
+    }
+}
+
+impl Health {
+    fn count(&mut self, sound: &[NodeId], primary: NodeId, copies: usize) {
+        self.chunks += 1;
+        self.under_replicated += u64::from(sound.len() < copies);
+        self.unavailable += u64::from(!sound.contains(&primary));
+        if let [last] = sound {
+            *self.last_copies.entry(*last).or_default() += 1;
+        }
+    }
+}
+
+/// Whether a node keeps its slots. A lost node keeps those with one copy, since nothing could replace them.
+fn keeps(group: &PlacementGroup, node: &Node) -> bool {
+    stays(group, node) && (!node.standing.is_lost || group.replication_factor == 1)
+}
+
+fn fill<'a>(nodes: &mut Vec<NodeId>, count: usize, offered: impl Iterator<Item = &'a NodeId>) {
+    for node in offered {
+        if nodes.len() < count && !nodes.contains(node) {
+            nodes.push(*node);
+        }
+    }
+}

@@ -1,0 +1,216 @@
+//! Plans carried out on a catalog, with primaries that copy at once.
+
+use meridian_proto::command::{Command, CreateHypertable, Reply};
+use meridian_proto::placement::{MoveChunk, NodeChange, TableChange};
+use meridian_proto::replicas::{LogEnd, Proposal};
+use meridian_proto::{Lsn, wire};
+use rand::seq::IndexedRandom;
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::*;
+use crate::catalog::Outcome;
+use crate::catalog::tests::{Lab, WEEK, create_table, hyper, start};
+
+const A: NodeId = NodeId(1);
+const B: NodeId = NodeId(2);
+
+impl Lab {
+    /// Adds a hypertable. With one slot it has no space key.
+    fn with(mut self, name: &str, factor: u16, slots: u32, weeks: i64) -> Self {
+        let space = [("host", Some(slots))];
+        let create = hyper(name, &space[..usize::from(slots > 1)]);
+        self.ok(create_table(name));
+        self.ok(Command::CreateHypertable(CreateHypertable { replication_factor: Some(factor), ..create }));
+        self.allocate(
+            &(0..slots).flat_map(|slot| (0..weeks).map(move |week| (name, slot, week * WEEK))).collect::<Vec<_>>(),
+        );
+        self
+    }
+
+    /// Applies a command as it comes from the log.
+    fn place(&mut self, command: PlacementCommand) -> Outcome {
+        assert_eq!(wire::PlacementCommand::from(command.clone()).try_into(), Ok(command.clone()));
+        let before = self.catalog.clone();
+        self.apply(Command::Placement(command)).inspect_err(|_| assert_eq!(self.catalog, before))
+    }
+
+    fn alter(&mut self, node: NodeId, change: NodeChange) -> Outcome {
+        self.place(PlacementCommand::AlterNode { node, change })
+    }
+
+    fn change_table(&mut self, name: &str, change: TableChange) -> Outcome {
+        self.place(PlacementCommand::AlterTables { tables: vec![self.table(name).id], change, force: false })
+    }
+
+    fn lose(&mut self, node: NodeId) {
+        self.place(PlacementCommand::LoseNodes { nodes: vec![node], doubtful: vec![] }).unwrap();
+    }
+
+    fn restart(&mut self, node: NodeId, end: LogEnd) {
+        let mut command = start(node, self.catalog.nodes[&node].incarnation.0 + 1, &format!("d:{node}"));
+        if let Command::StartNode { log_end, .. } = &mut command {
+            *log_end = end;
+        }
+        self.ok(command);
+    }
+
+    fn plan(&self) -> Plan {
+        self.catalog.plan(&Heard::default(), true)
+    }
+
+    /// One step of the leader and of each primary. No such step may cost a chunk a copy that it needs.
+    fn step(&mut self) {
+        let plan = self.plan();
+        let lacking = plan.health.under_replicated;
+        plan.into_commands().into_iter().for_each(|command| drop(self.place(command).unwrap()));
+        for chunk in self.catalog.chunks.clone().values() {
+            let is_moved = chunk.wanted.iter().all(|node| chunk.in_sync.contains(node) && self.catalog.lives(*node));
+            let stays = |node: &NodeId| !is_moved || *node == chunk.primary || chunk.wanted.contains(node);
+            let in_sync: Vec<NodeId> = chunk.nodes().filter(stays).filter(|node| self.catalog.lives(*node)).collect();
+            if in_sync != chunk.in_sync {
+                let proposals = vec![(chunk.id, Proposal { epoch: chunk.epoch, in_sync, is_aligned: true })];
+                self.catalog.grant_proposals(chunk.primary, &proposals);
+            }
+        }
+        assert!(self.plan().health.under_replicated <= lacking);
+    }
+
+    fn settle(&mut self) {
+        for _ in 0..50 {
+            self.catalog.take_changed();
+            self.step();
+            if self.catalog.take_changed().is_empty() {
+                return;
+            }
+        }
+        panic!("no end: {:?}", self.plan());
+    }
+
+    fn copies_on(&self, node: NodeId) -> usize {
+        self.catalog.chunks_on(node).count()
+    }
+}
+
+#[test]
+fn one_entry_fails_over_and_copies_are_replaced_once_the_node_is_lost() {
+    let mut lab = Lab::new(3).with("cpu", 2, 6, 2);
+    lab.lose(A);
+    assert!(lab.catalog.chunks().all(|chunk| !chunk.in_sync.contains(&A)));
+    lab.settle();
+    assert_eq!((lab.copies_on(A), lab.plan().health.under_replicated), (8, 8));
+    lab.alter(A, NodeChange::Lost(true)).unwrap();
+    lab.settle();
+    assert_eq!((lab.copies_on(A), lab.plan().health), (0, Health { chunks: 12, ..Health::default() }));
+}
+
+#[test]
+fn nodes_that_die_together_stay_in_sync_and_the_longest_log_leads() {
+    let mut lab = Lab::new(2).with("cpu", 2, 1, 1);
+    lab.place(PlacementCommand::LoseNodes { nodes: vec![A], doubtful: vec![B] }).unwrap();
+    lab.lose(B);
+    lab.restart(A, LogEnd::Unreadable);
+    lab.restart(B, LogEnd::Unreadable);
+    let Chunk { id, epoch, .. } = *lab.catalog.chunks[&ChunkId(1)];
+    let primary = |epoch, a, b| {
+        let end = |(node, lsn)| ((id, node), (epoch, LogPosition { epoch: Epoch(1), lsn: Lsn(lsn) }));
+        let heard = Heard { log_ends: [(A, a), (B, b)].map(end).into(), ..Heard::default() };
+        lab.catalog.plan(&heard, true).steps.first().map(|step| step.primary)
+    };
+    assert_eq!((primary(epoch, 9, 8), primary(epoch, 8, 9), primary(Epoch(1), 8, 9)), (Some(A), Some(B), None));
+}
+
+#[test]
+fn the_most_endangered_chunks_are_repaired_first_and_few_at_a_time() {
+    let mut lab = Lab::new(4).with("thrice", 3, 4, 40).with("twice", 2, 4, 10);
+    lab.lose(A);
+    lab.alter(A, NodeChange::Lost(true)).unwrap();
+    let Plan { steps, moves, .. } = lab.plan();
+    let started: Vec<_> =
+        steps.iter().filter(|step| !step.wanted.contains(&A) && lab.catalog.chunks[&step.chunk].lists(A)).collect();
+    assert_eq!(lab.catalog.chunks[&started[0].chunk].table, lab.table("twice").id);
+    assert!(moves.len() >= 140 && started.len() <= 3 * COPIES_PER_NODE_MAX / 2, "{}", started.len());
+}
+
+#[test]
+fn a_new_node_fills_and_a_drained_one_empties() {
+    let mut lab = Lab::new(2).with("cpu", 2, 6, 2).with("log", 1, 1, 9);
+    assert_eq!(lab.alter(A, NodeChange::Draining(true)).unwrap_err().sqlstate(), "TS170");
+    let new = lab.add_data_node(3);
+    lab.settle();
+    assert_eq!(lab.copies_on(new), 8 + 3);
+    lab.alter(A, NodeChange::Draining(true)).unwrap();
+    lab.settle();
+    lab.ok(Command::RemoveNode { node: A });
+}
+
+#[test]
+fn a_table_leaves_its_group_with_its_shards_and_meets_the_others_again() {
+    let mut lab = Lab::new(2).with("cpu", 1, 4, 1).with("disk", 1, 4, 1);
+    lab.change_table("cpu", TableChange::ReplicationFactor(2)).unwrap();
+    assert_eq!((lab.group("cpu").origin, lab.group("disk").replication_factor), (lab.group("disk").id, 1));
+    lab.change_table("disk", TableChange::ReplicationFactor(2)).unwrap();
+    assert_eq!(lab.group("cpu"), lab.group("disk"));
+}
+
+#[test]
+fn copies_that_an_earlier_release_refused_are_refused_in_its_log() {
+    let mut lab = Lab::new(2);
+    lab.ok(create_table("cpu"));
+    let logged =
+        wire::CreateHypertable { replication_factor: Some(2), may_replicate: false, ..hyper("cpu", &[]).into() };
+    assert!(lab.apply(Command::CreateHypertable(logged.try_into().unwrap())).is_err());
+}
+
+fn disturb(lab: &mut Lab, random: &mut ChaCha8Rng) -> Outcome {
+    let nodes: Vec<NodeId> = lab.catalog.nodes.keys().copied().collect();
+    let (node, table) = (*nodes.choose(random).unwrap(), *["cpu", "log"].choose(random).unwrap());
+    let chunk = ChunkId(random.random_range(1..=14));
+    match random.random_range(0..15) {
+        0 => lab.lose(node),
+        1 | 2 => lab.restart(node, LogEnd::Whole),
+        3 => return Ok(Reply::Node(lab.add_data_node(lab.catalog.counters.node + 1))),
+        4 => return lab.alter(node, NodeChange::Lost(true)),
+        5 => return lab.alter(node, NodeChange::Draining(random.random())),
+        6 => return lab.alter(node, NodeChange::Zone(random.random_range(0..2).to_string())),
+        7 => return lab.alter(node, NodeChange::Full(random.random())),
+        8 => return lab.place(PlacementCommand::ReplaceNode { node }),
+        9 => return lab.place(PlacementCommand::DeleteNode { node, force: nodes.len() > 3 }),
+        10 => return lab.place(PlacementCommand::DiscardCopy { chunk, node }),
+        11 => return lab.change_table(table, TableChange::ReplicationFactor(random.random_range(1..=3))),
+        12 => return lab.change_table(table, TableChange::Detach(node)),
+        13 => return lab.change_table(table, TableChange::Block(node)),
+        _ => {
+            let (source, operation) = (lab.catalog.chunks[&chunk].primary, "by_hand".to_owned());
+            let asked = MoveChunk { chunk, source, destination: node, keeps_source: random.random(), operation };
+            return lab.place(PlacementCommand::MoveChunk(asked));
+        }
+    }
+    Ok(Reply::Done)
+}
+
+#[test]
+fn every_seed_comes_to_rest_with_all_copies() {
+    for seed in 0..100 {
+        println!("seed {seed}");
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let mut lab = Lab::new(4).with("cpu", 2, 4, 2).with("log", 2, 1, 6);
+        for _ in 0..30 {
+            if disturb(&mut lab, &mut random).is_ok() && random.random() {
+                lab.step();
+            }
+        }
+        lab.settle();
+        for node in lab.catalog.nodes.clone().into_keys() {
+            lab.restart(node, LogEnd::Whole);
+        }
+        for number in 100..103 {
+            lab.add_data_node(number);
+        }
+        lab.settle();
+        let plan = lab.plan();
+        assert!(plan.moves.is_empty() && plan.health.under_replicated == 0, "{plan:?}");
+        assert!(lab.catalog.nodes().all(|node| !node.standing.is_draining || lab.copies_on(node.id) == 0));
+        assert_eq!(Catalog::decode(&lab.catalog.encode()).unwrap(), lab.catalog);
+    }
+}

@@ -1,0 +1,109 @@
+//! Carries out the catalog's plan for the copies of chunks, and notes which data nodes are lost or full.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_proto::catalog::{Node, NodeRole, NodeState};
+use meridian_proto::command::Command;
+use meridian_proto::placement::{NodeChange, PlacementCommand};
+use meridian_proto::replicas::LogPosition;
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Incarnation, Lsn, NodeId};
+use tokio::time::Instant;
+use tracing::{debug, error, info};
+
+use super::{Observed, TICK, attempt};
+use crate::catalog::plan::Heard;
+use crate::raft::Group;
+
+/// Time for which a node must have been alive before it gets its offices back.
+const STEADY_AFTER: Duration = Duration::from_secs(5);
+/// Pause after a plan, in multiples of the time that it took. A large catalog then takes a fifth of a core at most.
+const PAUSE_FACTOR: u32 = 4;
+
+/// Runs as long as the member does. It acts only while the member leads.
+pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
+    let mut steering = Steering::default();
+    loop {
+        tokio::time::sleep(TICK.max(std::mem::take(&mut steering.planning_time) * PAUSE_FACTOR)).await;
+        if group.reign().is_none() || group.is_resting() {
+            steering = Steering::default();
+            continue;
+        }
+        let nodes: Vec<Arc<Node>> = group.read(|state| state.catalog.nodes().cloned().collect());
+        let (heard, changes) = steering.listen(&nodes, observed, repair_after);
+        for (node, change) in changes {
+            info!(%node, ?change, "data node changes standing");
+            attempt(group, Command::Placement(PlacementCommand::AlterNode { node, change })).await;
+        }
+        for command in steering.plan(group, heard).await {
+            debug!(?command, "placement");
+            attempt(group, Command::Placement(command)).await;
+        }
+    }
+}
+
+#[derive(Default)]
+struct Steering {
+    /// The process and state of each data node, and when this leader first saw them.
+    since: BTreeMap<NodeId, ((Incarnation, NodeState), Instant)>,
+    /// The input of the last plan, if that had nothing to do.
+    idle_at: Option<(CatalogVersion, Heard)>,
+    planning_time: Duration,
+}
+
+impl Steering {
+    fn listen(
+        &mut self,
+        nodes: &[Arc<Node>],
+        observed: &Observed,
+        repair_after: Duration,
+    ) -> (Heard, Vec<(NodeId, NodeChange)>) {
+        let (mut heard, mut changes, reports) = (Heard::default(), Vec::new(), observed.reports());
+        for node in nodes.iter().filter(|node| node.role == NodeRole::Data) {
+            let age = self.age_of_state(node);
+            if age < STEADY_AFTER {
+                heard.unsteady.insert(node.id);
+            }
+            if node.state == NodeState::Dead && age >= repair_after && !node.standing.is_lost {
+                changes.push((node.id, NodeChange::Lost(true)));
+            }
+            let Some(report) = reports.get(&node.id).filter(|report| report.incarnation == node.incarnation.0) else {
+                continue;
+            };
+            if report.is_full != node.standing.is_full {
+                changes.push((node.id, NodeChange::Full(report.is_full)));
+            }
+            for log in &report.log_ends {
+                let end = LogPosition { epoch: Epoch(log.end_epoch), lsn: Lsn(log.end_lsn) };
+                heard.log_ends.insert((ChunkId(log.chunk), node.id), (Epoch(log.epoch), end));
+            }
+        }
+        (heard, changes)
+    }
+
+    fn age_of_state(&mut self, node: &Node) -> Duration {
+        let now = ((node.incarnation, node.state), Instant::now());
+        let known = self.since.entry(node.id).or_insert(now);
+        if known.0 != now.0 {
+            *known = now;
+        }
+        known.1.elapsed()
+    }
+
+    /// Plans on a clone of the catalog, so that entries are applied meanwhile.
+    async fn plan(&mut self, group: &Group, heard: Heard) -> Vec<PlacementCommand> {
+        let input = Some((group.read(|state| state.catalog.version()), heard.clone()));
+        if input == self.idle_at {
+            return Vec::new();
+        }
+        let catalog = group.read(|state| state.catalog.clone());
+        let started = Instant::now();
+        let planned =
+            tokio::task::spawn_blocking(move || catalog.plan(&heard, !catalog.is_balancing_paused()).into_commands());
+        let commands = planned.await.inspect_err(|error| error!(%error, "no plan for the chunks")).unwrap_or_default();
+        self.planning_time = started.elapsed();
+        self.idle_at = input.filter(|_| commands.is_empty());
+        commands
+    }
+}

@@ -1,0 +1,45 @@
+//! Admits nodes with empty folders: new ones, and data nodes whose disks were lost.
+
+use std::time::Duration;
+
+use meridian_proto::catalog::{NodeRole, NodeState};
+use meridian_proto::command::{Command, JoinNode, Reply};
+use meridian_proto::placement::{NodeChange, PlacementCommand};
+use meridian_proto::{Incarnation, NodeId, Refusal};
+use tokio::time::Instant;
+
+use super::Running;
+
+/// Longest wait to learn whether a node is alive. The joining node then asks again.
+const VERDICT_WAIT: Duration = Duration::from_secs(4);
+const LOOK: Duration = Duration::from_millis(50);
+
+impl Running {
+    /// Answers the node's id. If another member leads, returns its address.
+    pub(super) async fn admit(&self, join: JoinNode) -> Result<Result<Reply, String>, Refusal> {
+        let namesake = self.group.read(|state| state.catalog.namesake(&join).cloned());
+        let Some(old) = namesake.filter(|old| old.role == NodeRole::Data && old.incarnation > Incarnation(0)) else {
+            return self.command(Command::JoinNode(join)).await;
+        };
+        // The old process may have died a moment ago. Its next heartbeat, or the lack of one, tells.
+        let asked = Instant::now();
+        while self.lives(old.id) && self.observed.sign(old.id).is_none_or(|sign| sign.at < asked) {
+            if asked.elapsed() > VERDICT_WAIT {
+                return Err(Refusal::Unavailable(format!("data node \"{}\" may still be alive", old.name)));
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+        self.command(Command::Placement(PlacementCommand::ReplaceNode { node: old.id })).await
+    }
+
+    pub(super) async fn note_zone(&self, node: NodeId, zone: String) -> Result<Result<Reply, String>, Refusal> {
+        if self.group.read(|state| state.catalog.node(node).is_none_or(|known| known.standing.zone == zone)) {
+            return Ok(Ok(Reply::Done));
+        }
+        self.command(Command::Placement(PlacementCommand::AlterNode { node, change: NodeChange::Zone(zone) })).await
+    }
+
+    fn lives(&self, node: NodeId) -> bool {
+        self.group.read(|state| state.catalog.node(node).is_some_and(|node| node.state == NodeState::Live))
+    }
+}

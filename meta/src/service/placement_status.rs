@@ -1,0 +1,60 @@
+//! The health of the chunks and their moves, for views and commands.
+
+use meridian_proto::{NodeId, wire};
+
+use super::Running;
+use crate::catalog::Catalog;
+use crate::catalog::plan::{Heard, Move, Plan};
+
+/// Most moves in an answer: 10,000 x 60 bytes = 0.6 MB.
+const MOVES_MAX: usize = 10_000;
+
+impl Running {
+    /// Only the leader answers, since it alone hears the nodes.
+    pub(super) async fn placement_status(&self) -> Option<wire::PlacementStatus> {
+        self.group.reign()?;
+        let catalog = self.group.read(|state| state.catalog.clone());
+        let copies: Vec<_> = self.observed.reports().values().flat_map(|report| report.copies.clone()).collect();
+        tokio::task::spawn_blocking(move || status(&catalog, &copies)).await.ok()
+    }
+}
+
+fn status(catalog: &Catalog, copies: &[wire::CopyProgress]) -> wire::PlacementStatus {
+    // Paused moves are listed too, so that an operator can look at them first.
+    let Plan { health, mut moves, .. } = catalog.plan(&Heard::default(), true);
+    // A mere change of the preferred primary is no move.
+    moves.retain(|of| of.target.len() != of.chunk.in_sync.len() || !without(&of.target, &of.chunk.in_sync).is_empty());
+    moves.sort_by_key(|of| !of.is_running);
+    wire::PlacementStatus {
+        chunks: health.chunks,
+        under_replicated: health.under_replicated,
+        unavailable: health.unavailable,
+        last_copies: health.last_copies.into_iter().map(|(node, count)| (node.0, count)).collect(),
+        moves: moves.iter().take(MOVES_MAX).map(|of| move_status(catalog, of, copies)).collect(),
+        move_count: moves.len() as u64,
+        is_balancing_paused: catalog.is_balancing_paused(),
+    }
+}
+
+fn move_status(catalog: &Catalog, of: &Move, copies: &[wire::CopyProgress]) -> wire::MoveStatus {
+    let to = without(&of.target, &of.chunk.in_sync);
+    let copy_to = |target: &u64| copies.iter().find(|copy| (copy.chunk, copy.target) == (of.chunk.id.0, *target));
+    let progress: Vec<_> = to.iter().filter_map(copy_to).collect();
+    wire::MoveStatus {
+        chunk: of.chunk.id.0,
+        table: catalog
+            .table(of.chunk.table)
+            .map(|table| format!("{}.{}", table.namespace, table.name))
+            .unwrap_or_default(),
+        reason: of.reason.name().to_owned(),
+        from: without(&of.chunk.in_sync, &of.target),
+        is_running: of.is_running,
+        bytes_done: progress.iter().map(|copy| copy.bytes_done).sum(),
+        bytes_total: progress.iter().map(|copy| copy.bytes_total).sum(),
+        to,
+    }
+}
+
+fn without(nodes: &[NodeId], others: &[NodeId]) -> Vec<u64> {
+    nodes.iter().filter(|node| !others.contains(node)).map(|node| node.0).collect()
+}

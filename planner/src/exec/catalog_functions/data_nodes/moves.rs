@@ -1,0 +1,51 @@
+//! `move_chunk` and `copy_chunk`. They return when the chunk has arrived; a canceled call leaves the move running.
+
+use meridian_client::cluster::Cluster;
+use meridian_proto::placement::{MoveChunk, PlacementCommand};
+use tokio::time::Instant;
+
+use super::{CALL_WAIT, NAME_BYTES_MAX};
+use crate::error::SqlError;
+use crate::exec::catalog_functions::{Answer, Call, nothing};
+use crate::exec::relation::Relation;
+
+pub(super) async fn transfer(keeps_source: bool, mut call: Call) -> Answer {
+    let relation = call.text()?.ok_or_else(|| SqlError::new("22023", "invalid chunk"))?;
+    let Relation::Chunk(table, chunk) = call.catalog.relation(&relation)? else {
+        return Err(SqlError::new("22023", format!("\"{relation}\" is not a chunk")));
+    };
+    call.catalog.check_table_owner(&table)?;
+    let (source, destination) = (call.node()?.id, call.node()?.id);
+    let operation = call.text()?.unwrap_or_else(|| format!("ts_copy_{}_{}", chunk.epoch, chunk.id));
+    let is_plain = operation.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'));
+    if !is_plain || !(1..=NAME_BYTES_MAX).contains(&operation.len()) {
+        return Err(SqlError::new("42602", format!("invalid operation_id \"{operation}\""))
+            .with_hint("Use up to 63 lower case letters, digits and underscores."));
+    }
+    let asked = MoveChunk { chunk: chunk.id, source, destination, keeps_source, operation };
+    call.place_now(PlacementCommand::MoveChunk(asked.clone())).await?;
+    wait_for_arrival(call.catalog.upkeep.cluster()?, &asked).await?;
+    Ok(nothing())
+}
+
+async fn wait_for_arrival(cluster: &Cluster, asked: &MoveChunk) -> Result<(), SqlError> {
+    let unknown =
+        || SqlError::new("08007", format!("operation \"{}\" has begun, but its end is not known", asked.operation));
+    cluster.confirmed_view(Instant::now() + CALL_WAIT).await.map_err(|_| unknown())?;
+    let mut views = cluster.catalog.subscribe();
+    loop {
+        let chunk = views.borrow_and_update().chunk(asked.chunk).cloned();
+        match chunk.filter(|chunk| chunk.wanted.contains(&asked.destination)) {
+            Some(chunk) if chunk.is_settled() => return Ok(()),
+            Some(_) => views.changed().await.map_err(|_| unknown())?,
+            None => return Err(SqlError::new("55000", format!("operation \"{}\" was called off", asked.operation))),
+        }
+    }
+}
+
+pub(super) async fn clean_up(mut call: Call) -> Answer {
+    call.check_superuser()?;
+    let operation = call.text()?.ok_or_else(|| SqlError::new("22023", "operation_id cannot be NULL"))?;
+    call.place_now(PlacementCommand::CancelMove { operation }).await?;
+    Ok(nothing())
+}

@@ -1,0 +1,148 @@
+//! `meridian node drain` and `meridian rebalance`. The cluster does the work, also after the command is interrupted.
+
+use std::time::Duration;
+
+use clap::Args;
+use meridian_proto::placement::{NodeChange, PlacementCommand};
+use meridian_proto::{NodeId, wire};
+use serde_json::json;
+
+use super::{ClusterArgs, block_on, find_by_name, names};
+use crate::cli::table::Table;
+use crate::cli::{print_json, print_line};
+use crate::failure::Failure;
+
+/// Pause between two questions for the progress.
+const LOOK: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Args)]
+pub struct DrainArgs {
+    /// Name or id of a data node, as `node list` shows them
+    #[arg(value_name = "NODE")]
+    node: String,
+    /// Do not wait until the node is empty
+    #[arg(long)]
+    no_wait: bool,
+    /// Let the node take chunks again
+    #[arg(long)]
+    cancel: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+#[derive(Debug, Args)]
+pub struct RebalanceArgs {
+    /// Only show the moves that are running or due
+    #[arg(long, conflicts_with = "pause")]
+    plan: bool,
+    /// Start no moves for balance until the next `meridian rebalance`; repairs and drains go on
+    #[arg(long)]
+    pause: bool,
+    /// Print the plan as JSON
+    #[arg(long, requires = "plan")]
+    json: bool,
+    #[command(flatten)]
+    cluster: ClusterArgs,
+}
+
+impl DrainArgs {
+    pub(super) async fn run(&self) -> Result<(), Failure> {
+        let (id, told) = self.find(&self.cluster.status().await?)?;
+        let command = PlacementCommand::AlterNode { node: NodeId(id), change: NodeChange::Draining(!self.cancel) };
+        self.cluster.place(command, &format!("drain {told}")).await?;
+        if self.cancel {
+            return print_line(&format!("{told} takes chunks again"));
+        }
+        print_line(&format!("draining {told}"))?;
+        if self.no_wait {
+            return Ok(());
+        }
+        let left = |status: &wire::StatusResponse| {
+            let is_it = |of: &&wire::NodeStatus| of.node.as_ref().is_some_and(|node| node.id == id && node.is_draining);
+            let left = status.nodes.iter().find(is_it).map(|of| of.chunks);
+            left.ok_or_else(|| Failure::failed(format!("{told} is no longer draining")))
+        };
+        self.cluster.wait_for_moves(left).await?;
+        print_line(&format!("{told} is empty; `meridian node remove {id}` takes it out of the cluster"))
+    }
+
+    fn find(&self, status: &wire::StatusResponse) -> Result<(u64, String), Failure> {
+        if let Ok(id) = self.node.parse() {
+            return Ok((id, format!("node {id}")));
+        }
+        // A process with both roles has its name twice.
+        let mut nodes: Vec<&wire::Node> = status.nodes.iter().filter_map(|status| status.node.as_ref()).collect();
+        if nodes.iter().filter(|node| node.name == self.node).count() > 1 {
+            nodes.retain(|node| node.role() == wire::NodeRole::Data);
+        }
+        find_by_name(&nodes, &self.node).map_err(Failure::failed)
+    }
+}
+
+pub fn run_rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
+    block_on(async {
+        if args.plan {
+            return print_plan(&args.cluster.placement_status().await?, args.json);
+        }
+        args.cluster.place(PlacementCommand::PauseBalancing(args.pause), "change the balancing").await?;
+        if args.pause {
+            return print_line("balancing is paused; `meridian rebalance` resumes it");
+        }
+        args.cluster.wait_for_moves(|status| Ok(placement(status)?.move_count)).await?;
+        print_line("nothing to move")
+    })
+}
+
+impl ClusterArgs {
+    async fn place(&self, command: PlacementCommand, what: &str) -> Result<(), Failure> {
+        let placed = self.client().place(command, self.deadline()).await;
+        placed.map(drop).map_err(|refusal| self.failure(what, &refusal))
+    }
+
+    /// Prints the number of chunks that are `left` whenever it changes, until it is 0.
+    async fn wait_for_moves(
+        &self,
+        left: impl Fn(&wire::StatusResponse) -> Result<u64, Failure>,
+    ) -> Result<(), Failure> {
+        let mut told = 0;
+        loop {
+            let count = left(&self.placement_status().await?)?;
+            if count == 0 {
+                return Ok(());
+            }
+            if std::mem::replace(&mut told, count) != count {
+                print_line(&format!("chunks to move: {count}"))?;
+            }
+            tokio::time::sleep(LOOK).await;
+        }
+    }
+}
+
+fn placement(status: &wire::StatusResponse) -> Result<&wire::PlacementStatus, Failure> {
+    status.placement.as_ref().ok_or_else(|| Failure::failed("the meta group has no leader"))
+}
+
+fn print_plan(status: &wire::StatusResponse, as_json: bool) -> Result<(), Failure> {
+    let wire::PlacementStatus { moves, move_count, is_balancing_paused, .. } = placement(status)?;
+    let state = |of: &wire::MoveStatus| if of.is_running { "running" } else { "waiting" };
+    if as_json {
+        let row = |of: &wire::MoveStatus| {
+            json!({
+                "chunk": of.chunk, "table": of.table, "reason": of.reason,
+                "from": of.from, "to": of.to, "state": state(of),
+            })
+        };
+        let moves: Vec<_> = moves.iter().map(row).collect();
+        return print_json(&json!({ "count": move_count, "balancing_paused": is_balancing_paused, "moves": moves }));
+    }
+    let paused = if *is_balancing_paused { "; balancing is paused" } else { "" };
+    if moves.is_empty() {
+        return print_line(&format!("nothing to move{paused}"));
+    }
+    let mut table = Table::new(&["chunk", "table", "reason", "from", "to", "state"]);
+    for of in moves {
+        let (from, to) = (names(status, &of.from), names(status, &of.to));
+        table.push(vec![of.chunk.to_string(), of.table.clone(), of.reason.clone(), from, to, state(of).to_owned()]);
+    }
+    print_line(&format!("{table}\nchunks to move: {move_count}{paused}"))
+}

@@ -1,0 +1,59 @@
+//! The part of `cluster status` that tells whether a node may be lost right now.
+
+use meridian_proto::wire;
+use serde_json::Value;
+
+use super::names;
+
+/// Whole lines; none without a leader.
+pub fn text(status: &wire::StatusResponse) -> String {
+    let Some(placement) = &status.placement else { return String::new() };
+    let wire::PlacementStatus { chunks, under_replicated, unavailable, move_count, .. } = placement;
+    let paused = if placement.is_balancing_paused { " (balancing is paused)" } else { "" };
+    let data = match placement.last_copies.values().sum::<u64>() {
+        0 if *unavailable > 0 => "no, some chunks are unavailable already".to_owned(),
+        0 => "yes".to_owned(),
+        count => {
+            format!("no, the only copy of {count} of the chunks is on {}", names(status, &last_holders(placement)))
+        }
+    };
+    let (live, all) = voters(status);
+    let access = if has_spare_voter(status) { "yes" } else { "no" };
+    format!(
+        "chunks   {chunks}: {under_replicated} lack copies, {unavailable} unavailable, {move_count} to move{paused}\n\n\
+         May any one data node be lost now?    {data}\n\
+         May any one access node be lost now?  {access}, voters alive: {live} of {all}\n"
+    )
+}
+
+pub fn json(status: &wire::StatusResponse) -> Value {
+    let Some(placement) = &status.placement else { return Value::Null };
+    serde_json::json!({
+        "chunks": placement.chunks,
+        "under_replicated": placement.under_replicated,
+        "unavailable": placement.unavailable,
+        "moves": placement.move_count,
+        "balancing_paused": placement.is_balancing_paused,
+        "nodes_with_last_copies": last_holders(placement),
+        "may_lose_data_node": placement.last_copies.is_empty() && placement.unavailable == 0,
+        "may_lose_access_node": has_spare_voter(status),
+    })
+}
+
+fn last_holders(placement: &wire::PlacementStatus) -> Vec<u64> {
+    let mut nodes: Vec<u64> = placement.last_copies.keys().copied().collect();
+    nodes.sort_unstable();
+    nodes
+}
+
+/// Numbers of live voters and of all.
+fn voters(status: &wire::StatusResponse) -> (usize, usize) {
+    let voters: Vec<u64> = status.members.iter().filter(|member| member.voter).map(|member| member.node).collect();
+    let nodes = status.nodes.iter().filter_map(|status| status.node.as_ref());
+    (nodes.filter(|node| voters.contains(&node.id) && node.state() == wire::NodeState::Live).count(), voters.len())
+}
+
+fn has_spare_voter(status: &wire::StatusResponse) -> bool {
+    let (live, all) = voters(status);
+    live > all / 2 + 1
+}

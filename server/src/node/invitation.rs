@@ -1,0 +1,62 @@
+//! A data node that was started without `--join`. It waits until `add_data_node` tells it its name and its cluster.
+
+use std::io::Write;
+use std::sync::{Mutex, PoisonError};
+
+use meridian_datanode::identity;
+use meridian_proto::wire::newcomer_server::{Newcomer, NewcomerServer};
+use meridian_proto::{Refusal, wire};
+use tokio::sync::oneshot;
+use tonic::{Request, Response, Status};
+
+use super::Node;
+use crate::failure::Failure;
+
+/// Completes the node's configuration, from an invitation or from the one that its folder remembers.
+pub async fn learn_cluster(node: &mut Node) -> Result<(), Failure> {
+    let path = node.folder.path().join("join");
+    if identity::read(&node.folder.data()).map_err(Failure::failed)?.is_some() {
+        let unknown = |_| Failure::usage("`cluster.join` must name an access node of this data folder's cluster");
+        node.config.join = std::fs::read_to_string(&path).map_err(unknown)?.lines().map(str::to_owned).collect();
+        return Ok(());
+    }
+    let (sender, invited) = oneshot::channel();
+    node.services
+        .add(NewcomerServer::new(Waiting { name: node.config.name.clone(), sender: Mutex::new(Some(sender)) }));
+    node.waits_for(&format!(
+        "add_data_node to add {}, since --join names no cluster",
+        node.addresses.cluster_advertised
+    ));
+    let invitation = invited.await.map_err(Failure::failed)?;
+    // The file is read only beside an identity, which is written later. So a torn one is never used.
+    let save = || {
+        let mut file = std::fs::File::create(&path)?;
+        writeln!(file, "{}", invitation.access_nodes.join("\n"))?;
+        file.sync_all()?;
+        std::fs::File::open(node.folder.path())?.sync_all()
+    };
+    save().map_err(|error| Failure::path("write", &path, &error))?;
+    (node.config.name, node.config.join) = (invitation.name, invitation.access_nodes);
+    Ok(())
+}
+
+struct Waiting {
+    /// The name from the configuration; empty for any.
+    name: String,
+    sender: Mutex<Option<oneshot::Sender<wire::Invitation>>>,
+}
+
+#[tonic::async_trait]
+impl Newcomer for Waiting {
+    async fn invite(&self, request: Request<wire::Invitation>) -> Result<Response<wire::Done>, Status> {
+        let invitation = request.into_inner();
+        if !self.name.is_empty() && self.name != invitation.name {
+            return Err(Refusal::catalog("22023", format!("the data node was started as \"{}\"", self.name)).into());
+        }
+        let sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner).take();
+        match sender.map(|sender| sender.send(invitation)) {
+            Some(Ok(())) => Ok(Response::new(wire::Done {})),
+            _ => Err(Refusal::catalog("TS171", "the data node belongs to a cluster already").into()),
+        }
+    }
+}
