@@ -216,8 +216,11 @@ impl Planner<'_> {
     /// The nodes on which a chunk should be, the preferred primary first. `home` has those of its slot.
     fn pick_target(&self, group: &PlacementGroup, chunk: &Chunk, home: &[NodeId], copies: usize) -> Vec<NodeId> {
         let count = if chunk.operation.is_some() { copies.max(chunk.wanted.len()) } else { copies };
-        let is_kept =
-            |id: &&NodeId| chunk.lists(**id) && stays(group, self.node(**id)) && !self.node(**id).standing.is_lost;
+        let is_kept = |id: &&NodeId| {
+            let node = self.node(**id);
+            let cannot_catch_up = node.standing.is_lost || (node.standing.is_full && chunk.followers.contains(id));
+            chunk.lists(node.id) && stays(group, node) && !cannot_catch_up
+        };
         let mut target = Vec::with_capacity(count);
         if self.may_balance && chunk.operation.is_none() {
             fill(&mut target, count, home.iter().filter(|node| is_kept(node) || accepts(group, self.node(**node))));

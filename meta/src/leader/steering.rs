@@ -60,6 +60,10 @@ impl Steering {
         repair_after: Duration,
     ) -> (Heard, Vec<(NodeId, NodeChange)>) {
         let (mut heard, mut changes, reports) = (Heard::default(), Vec::new(), observed.reports());
+        // An outage of all data nodes does not count. Otherwise the first ones back would copy the others' chunks.
+        if nodes.iter().all(|node| node.role != NodeRole::Data || node.state == NodeState::Dead) {
+            self.since.clear();
+        }
         for node in nodes.iter().filter(|node| node.role == NodeRole::Data) {
             let age = self.age_of_state(node);
             if age < STEADY_AFTER {

@@ -390,6 +390,7 @@ fn rewrite_function(function: &mut Function) -> Result<(), SqlError> {
         function.name.0.remove(0);
     }
     if let Some(callable) = function_name(&function.name).and_then(|name| Callable::find(&name)) {
+        function.name.0.drain(..function.name.0.len() - 1);
         return rewrite_call(function, callable);
     }
     let name = match function.name.0.as_slice() {
