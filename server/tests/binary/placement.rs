@@ -2,7 +2,7 @@
 // covers function: add_data_node, alter_data_node, delete_data_node, attach_data_node, detach_data_node
 // covers function: set_replication_factor, block_new_chunks, allow_new_chunks
 // covers function: move_chunk, copy_chunk, cleanup_copy_chunk_operation
-// covers view: chunk_replication_status, data_nodes
+// covers view: timescaledb_experimental.chunk_replication_status, timescaledb_information.data_nodes
 
 use crate::common::{Cluster, Node, NodeSpec, Output, Sql, meridian};
 
@@ -128,6 +128,8 @@ async fn chunks_are_moved_copied_and_detached_by_hand() {
 
     assert_eq!(sql.one("SELECT available FROM alter_data_node('dn2', available => false)").await, "f");
     sql.wait_for("SELECT DISTINCT primary_node FROM meridian_information.placement", &["dn1"]).await;
+    let unavailable = "SELECT node_name FROM timescaledb_information.data_nodes WHERE options[4] = 'available=false'";
+    assert_eq!(sql.one(unavailable).await, "dn2");
     assert_eq!(sql.fail("SELECT delete_data_node('dn2')").await.0, "TS504");
     assert_eq!(sql.one("SELECT delete_data_node('dn2', force => true)").await, "t");
     settle(&sql).await;
