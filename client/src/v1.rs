@@ -1,5 +1,7 @@
 //! The package `meridian.v1` as programs see it: generated messages, limits, and the encoding of rows.
 
+#![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
+
 use arrow::array::{Array, AsArray, GenericListArray, OffsetSizeTrait, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::datatypes::DataType;

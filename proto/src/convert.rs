@@ -1,6 +1,8 @@
 //! Conversions between the messages on the wire and our own types. Every value converts to a message. In the other
 //! direction, a missing or invalid field gives a [`ConvertError`], so that values inside a node are always valid.
 
+#![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
+
 mod catalog;
 mod command;
 mod constraint;

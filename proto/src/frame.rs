@@ -2,6 +2,8 @@
 //!
 //! Layout: "Record frame" in `docs/format/shard.md`.
 
+#![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
+
 /// Bytes before a payload.
 pub const FRAME_HEADER_BYTES: usize = 16;
 /// Longest payload: a batch message (64 MiB at most on the wire) with its header.
@@ -50,7 +52,7 @@ pub fn header(kind: u8, parts: &[&[u8]]) -> [u8; FRAME_HEADER_BYTES] {
     assert!(length <= FRAME_PAYLOAD_BYTES_MAX, "payload of {length} bytes");
     let checksum = parts.iter().fold(0, |sum, part| crc32c::crc32c_append(sum, part));
     let mut bytes = [0; FRAME_HEADER_BYTES];
-    bytes[0..4].copy_from_slice(&(length as u32).to_le_bytes());
+    bytes[0..4].copy_from_slice(&u32::try_from(length).expect("the limit fits 32 bits").to_le_bytes());
     bytes[4] = kind;
     bytes[8..12].copy_from_slice(&checksum.to_le_bytes());
     let header_checksum = crc32c::crc32c(&bytes[0..12]);

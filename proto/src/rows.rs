@@ -10,6 +10,8 @@
 //!
 //! No dictionaries and no compression: a gateway encodes once, and shards write the same bytes into their WAL.
 
+#![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
+
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::slice;

@@ -1,5 +1,7 @@
 //! Encodes the rows of a batch as DataRow messages.
 
+#![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
+
 use std::ops::Range;
 
 use bytes::{BufMut, BytesMut};

@@ -1,6 +1,8 @@
 //! The gateway, where clients connect. Its four doors share sessions and authorization: PostgreSQL's protocol (`pg`),
 //! `jobs`, `grpc` and `http`. The last two share a `port`, and run each request as a `call` on `columnar` data.
 
+#![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
+
 pub mod counters;
 mod jobs;
 pub mod pg;

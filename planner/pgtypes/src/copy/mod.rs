@@ -4,6 +4,7 @@
 //! far it has searched. The row is split into fields, and each field is appended directly to its column's builder.
 //! [`CopyEncoder`] writes one message per row.
 
+#![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 #![expect(
     clippy::result_large_err,
     reason = "an error ends the statement: what it takes to pass one on does not count"

@@ -7,7 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringBuilde
 use arrow::buffer::OffsetBuffer;
 use arrow::compute::{CastOptions, cast, cast_with_options, max, min};
 use arrow::datatypes::{
-    DataType, Field, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, TimeUnit,
+    ArrowNativeType, DataType, Field, Float64Type, Int64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, TimeUnit,
 };
 use bytes::BytesMut;
 use meridian_pgtypes::calendar::{DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_MIN_US};
@@ -84,7 +84,7 @@ pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &Format) -
 pub fn from_texts(array: &ArrayRef, wanted: &SqlType, format: &Format) -> Result<ArrayRef, SqlError> {
     let array = cast(array, &DataType::Utf8)?;
     let texts = array.as_string::<i32>();
-    let bytes = &texts.values()[texts.offsets()[0] as usize..texts.offsets()[texts.len()] as usize];
+    let bytes = &texts.values()[texts.offsets()[0].as_usize()..texts.offsets()[texts.len()].as_usize()];
     if matches!(wanted, SqlType::Text | SqlType::Varchar(None)) && memchr::memchr(0, bytes).is_none() {
         return Ok(array);
     }
@@ -171,7 +171,7 @@ fn lists(name: &str, array: &ArrayRef, element: &SqlType, format: &Format) -> Re
     };
     let lists = array.as_list::<i32>();
     // A slice must not fail for the elements of other rows.
-    let (start, end) = (lists.offsets()[0] as usize, lists.offsets()[lists.len()] as usize);
+    let (start, end) = (lists.offsets()[0].as_usize(), lists.offsets()[lists.len()].as_usize());
     let values = import(name, &lists.values().slice(start, end - start), element, format)?;
     let item = Arc::new(Field::new_list_field(element.arrow(), true));
     let offsets = OffsetBuffer::from_lengths(lists.offsets().lengths());
