@@ -1,27 +1,30 @@
 //! The certificate authority of a cluster. Each holder gets a folder that is copied to its machine as a whole.
 //!
 //! ```text
-//! <dir>/ca.crt, ca.key
+//! <dir>/ca.crt, ca.key, ca.issued                after a revocation, every folder also has ca.crl
 //! <dir>/<node>/ca.crt, node.crt, node.key        after a setup, an access node also has superuser.verifier
 //! <dir>/<role>/ca.crt, client.crt, client.key    after a setup, the superuser also has password
 //! ```
 
+use std::fs::File;
 use std::io::Write;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use meridian_client::cluster::credentials::{CertificateFiles, read_chain, read_key, unusable};
+use meridian_client::cluster::credentials::{CertificateFiles, read_chain, read_key, revocations_of, unusable};
 use meridian_client::cluster::subject::{Holder, Subject};
 use rcgen::{
-    BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair,
-    KeyUsagePurpose,
+    BasicConstraints, CertificateParams, CertificateRevocationListParams, DistinguishedName, DnType,
+    ExtendedKeyUsagePurpose, IsCa, Issuer, KeyIdMethod, KeyPair, KeyUsagePurpose, RevokedCertParams, SerialNumber,
 };
 
 use crate::failure::Failure;
 
 /// File in an access node's folder with the SCRAM verifier of the superuser's first password.
 pub const VERIFIER_FILE: &str = "superuser.verifier";
+/// File in the folder of the authority with a line for each certificate.
+const ISSUED_FILE: &str = "ca.issued";
 const AUTHORITY_NAME: &str = "Meridian authority";
 /// Life of an authority: twenty years, since a new one must be brought to every node and client.
 const AUTHORITY_DAYS: u32 = 7305;
@@ -35,6 +38,16 @@ pub struct Authority {
     /// Text of `ca.crt`.
     certificate: String,
     issuer: Issuer<'static, KeyPair>,
+    /// Lock on the key. Two commands at once would lose lines of [`ISSUED_FILE`].
+    _lock: File,
+}
+
+/// A line of [`ISSUED_FILE`].
+struct Issued {
+    serial: u64,
+    /// Time of the revocation in seconds since 1970; 0 for a valid certificate.
+    revoked_s: u64,
+    name: String,
 }
 
 impl Authority {
@@ -49,6 +62,7 @@ impl Authority {
         let certificate = authority_parameters(cluster)?.self_signed(&key).map_err(Failure::failed)?;
         write_private(&files.key, &key.serialize_pem())?;
         write_private(&files.certificate, &certificate.pem())?;
+        write_private(&folder.join(ISSUED_FILE), "")?;
         Self::open(folder)
     }
 
@@ -60,7 +74,9 @@ impl Authority {
         let pair = read_key(&key).and_then(|der| KeyPair::try_from(&der).map_err(|error| unusable(&key, error)));
         let issuer = Issuer::new(authority_parameters(&cluster)?, pair.map_err(Failure::failed)?);
         let certificate = std::fs::read_to_string(&path).map_err(|error| Failure::path("read", &path, &error))?;
-        Ok(Self { folder: folder.to_owned(), cluster, certificate, issuer })
+        let locked = File::open(&key).and_then(|file| file.lock().map(|()| file));
+        let _lock = locked.map_err(|error| Failure::path("lock", &key, &error))?;
+        Ok(Self { folder: folder.to_owned(), cluster, certificate, issuer, _lock })
     }
 
     /// Creates or renews a holder's certificate, and returns the holder's folder.
@@ -80,11 +96,79 @@ impl Authority {
             wanted.extended_key_usages.push(ExtendedKeyUsagePurpose::ServerAuth);
         }
         let key = KeyPair::generate().map_err(Failure::failed)?;
+        let mut issued = self.issued()?;
+        // Serials follow the clock, so that a folder restored from a backup repeats none.
+        let now_us = u64::try_from(since_1970().as_micros()).unwrap_or_default();
+        let serial = issued.iter().map(|known| known.serial.saturating_add(1)).fold(now_us, u64::max);
+        wanted.serial_number = Some(SerialNumber::from(serial));
         let certificate = wanted.signed_by(&key, &self.issuer).map_err(Failure::failed)?;
+        issued.push(Issued { serial, revoked_s: 0, name: name.to_owned() });
+        self.record(&issued)?;
+        if issued.iter().any(|known| known.revoked_s > 0) {
+            write_private(&revocations_of(&files.authority), &self.revocation_list(&issued)?)?;
+        }
         write_private(&files.authority, &self.certificate)?;
         write_private(&files.key, &key.serialize_pem())?;
         write_private(&files.certificate, &certificate.pem())?;
         Ok(folder)
+    }
+
+    /// Revokes all certificates that a holder has had so far. Returns the path of the new list.
+    pub fn revoke(&self, name: &str) -> Result<PathBuf, Failure> {
+        let mut issued = self.issued()?;
+        if issued.iter().all(|known| known.name != name) {
+            return Err(Failure::failed(format!("{} has issued no certificate to {name}", self.folder.display())));
+        }
+        for known in issued.iter_mut().filter(|known| known.name == name && known.revoked_s == 0) {
+            known.revoked_s = since_1970().as_secs();
+        }
+        self.record(&issued)?;
+        let list = self.revocation_list(&issued)?;
+        let path_in = |folder: &Path| revocations_of(&CertificateFiles::of_authority(folder).authority);
+        let holders = issued.iter().filter(|known| known.revoked_s == 0).map(|known| self.folder.join(&known.name));
+        for folder in holders.chain([self.folder.clone()]).filter(|folder| folder.exists()) {
+            write_private(&path_in(&folder), &list)?;
+        }
+        Ok(path_in(&self.folder))
+    }
+
+    fn revocation_list(&self, issued: &[Issued]) -> Result<String, Failure> {
+        let epoch = rcgen::date_time_ymd(1970, 1, 1);
+        let entry = |known: &Issued| RevokedCertParams {
+            serial_number: SerialNumber::from(known.serial),
+            revocation_time: epoch + Duration::from_secs(known.revoked_s),
+            reason_code: None,
+            invalidity_date: None,
+        };
+        let revoked_certs: Vec<_> = issued.iter().filter(|known| known.revoked_s > 0).map(entry).collect();
+        let list = CertificateRevocationListParams {
+            this_update: epoch + since_1970() - CLOCK_SKEW,
+            next_update: epoch + since_1970() + DAY * AUTHORITY_DAYS,
+            crl_number: SerialNumber::from(revoked_certs.len() as u64),
+            issuing_distribution_point: None,
+            revoked_certs,
+            key_identifier_method: KeyIdMethod::Sha256,
+        };
+        list.signed_by(&self.issuer).and_then(|list| list.pem()).map_err(Failure::failed)
+    }
+
+    fn issued(&self) -> Result<Vec<Issued>, Failure> {
+        let path = self.folder.join(ISSUED_FILE);
+        let text = std::fs::read_to_string(&path).map_err(|error| Failure::path("read", &path, &error))?;
+        let parse = |line: &str| {
+            let mut words = line.splitn(3, ' ');
+            let (serial, revoked_s) = (words.next()?.parse().ok()?, words.next()?.parse().ok()?);
+            Some(Issued { serial, revoked_s, name: words.next()?.to_owned() })
+        };
+        text.lines()
+            .map(parse)
+            .collect::<Option<_>>()
+            .ok_or_else(|| Failure::failed(unusable(&path, "a line is damaged")))
+    }
+
+    fn record(&self, issued: &[Issued]) -> Result<(), Failure> {
+        let lines: Vec<_> = issued.iter().map(|of| format!("{} {} {}\n", of.serial, of.revoked_s, of.name)).collect();
+        write_private(&self.folder.join(ISSUED_FILE), &lines.concat())
     }
 }
 
@@ -107,10 +191,14 @@ fn parameters(
     wanted.distinguished_name.push(DnType::OrganizationName, cluster);
     wanted.distinguished_name.push(DnType::OrganizationalUnitName, unit);
     wanted.distinguished_name.push(DnType::CommonName, name);
-    let now = rcgen::date_time_ymd(1970, 1, 1) + SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default();
+    let now = rcgen::date_time_ymd(1970, 1, 1) + since_1970();
     wanted.not_before = now - CLOCK_SKEW;
     wanted.not_after = wanted.not_before + DAY * days;
     Ok(wanted)
+}
+
+fn since_1970() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
 }
 
 /// Replaces a file as a whole, so that a running node never reads a part of it. Only the owner may read it.

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
-use rustls::server::WebPkiClientVerifier;
+use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer, ServerName, UnixTime};
+use rustls::server::{ClientCertVerifierBuilder, WebPkiClientVerifier};
 use rustls::{ClientConfig, CommonState, RootCertStore, ServerConfig};
 use tokio::net::TcpStream;
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
@@ -17,6 +17,7 @@ use tracing::warn;
 
 use super::reloaded::Reloaded;
 use super::subject::{Holder, Subject};
+use super::watched::{Verifier, Watch, Watched};
 
 /// The PEM files of one holder.
 #[derive(Clone, Debug)]
@@ -50,13 +51,14 @@ impl CertificateFiles {
 
 #[derive(Debug)]
 pub struct Credentials {
-    loaded: Reloaded<Loaded>,
+    loaded: Arc<Reloaded<Loaded>>,
     /// The last failure of an outgoing handshake. Channels retry many times a second, so only changes are logged.
     failure: Mutex<Option<String>>,
 }
 
 struct Loaded {
     subject: Subject,
+    verifier: Verifier,
     connector: TlsConnector,
     acceptor: TlsAcceptor,
 }
@@ -65,8 +67,13 @@ impl Credentials {
     /// # Errors
     /// A file cannot be used, or the certificate has expired or is of another authority.
     pub fn open(files: CertificateFiles) -> Result<Self, String> {
-        let watched = vec![files.authority.clone(), files.certificate.clone(), files.key.clone()];
-        Ok(Self { loaded: Reloaded::open(watched, move || load(&files))?, failure: Mutex::default() })
+        let watched = vec![
+            files.authority.clone(),
+            files.certificate.clone(),
+            files.key.clone(),
+            revocations_of(&files.authority),
+        ];
+        Ok(Self { loaded: Arc::new(Reloaded::open(watched, move || load(&files))?), failure: Mutex::default() })
     }
 
     #[must_use]
@@ -81,7 +88,7 @@ impl Credentials {
     }
 
     /// Connects to `host:port`, which must show the certificate of a node of this cluster for that host.
-    pub async fn connect(&self, address: &str) -> io::Result<client::TlsStream<TcpStream>> {
+    pub async fn connect(&self, address: &str) -> io::Result<Watched<client::TlsStream<TcpStream>>> {
         let socket = TcpStream::connect(address).await?;
         socket.set_nodelay(true)?;
         self.shake_hands(address, socket).await.inspect_err(|error| {
@@ -93,7 +100,7 @@ impl Credentials {
         })
     }
 
-    async fn shake_hands(&self, address: &str, socket: TcpStream) -> io::Result<client::TlsStream<TcpStream>> {
+    async fn shake_hands(&self, address: &str, socket: TcpStream) -> io::Result<Watched<client::TlsStream<TcpStream>>> {
         let host = address.rsplit_once(':').map_or(address, |(host, _)| host).trim_matches(['[', ']']);
         let host = ServerName::try_from(host.to_owned()).map_err(io::Error::other)?;
         let loaded = self.loaded.current();
@@ -102,14 +109,20 @@ impl Credentials {
         if peer.cluster != *cluster || peer.holder == Holder::Client {
             return Err(io::Error::other(format!("{peer} is no node of cluster \"{cluster}\"")));
         }
-        Ok(stream)
+        // A node's certificate is also that of a client, so one verifier serves both directions.
+        self.watch(stream.get_ref().1).over(stream)
     }
 
     /// Performs the server's handshake, and returns the caller with the connection.
-    pub async fn accept(&self, socket: TcpStream) -> io::Result<(server::TlsStream<TcpStream>, Subject)> {
+    pub async fn accept(&self, socket: TcpStream) -> io::Result<(Watched<server::TlsStream<TcpStream>>, Subject)> {
         let stream = self.loaded.current().acceptor.accept(socket).await?;
         let caller = peer_of(stream.get_ref().1)?;
-        Ok((stream, caller))
+        Ok((self.watch(stream.get_ref().1).over(stream)?, caller))
+    }
+
+    fn watch(&self, connection: &CommonState) -> Watch {
+        let loaded = Arc::clone(&self.loaded);
+        Watch::new(connection, move || Arc::clone(&loaded.current().verifier))
     }
 }
 
@@ -123,15 +136,16 @@ fn load(files: &CertificateFiles) -> Result<Loaded, String> {
     let (roots, chain, key) = (read_roots(&files.authority)?, read_chain(&files.certificate)?, read_key(&files.key)?);
     let subject = Subject::of(&chain[0]).ok_or_else(|| unusable(&files.certificate, "it has no common name"))?;
     let provider = Arc::new(rustls::crypto::ring::default_provider());
-    let verifier = WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::clone(&provider)).build();
-    let verifier = verifier.map_err(|error| unusable(&files.authority, error))?;
+    let verifier = read_authority(&files.authority)?.build().map_err(|error| unusable(&files.authority, error))?;
     // Other nodes would refuse the certificate too, but the reason would only be in their logs.
     let verified = verifier.verify_client_cert(&chain[0], &chain[1..], UnixTime::now());
     verified.map_err(|error| unusable(&files.certificate, error))?;
     let versions = [&rustls::version::TLS13];
     let server = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&versions)
-        .and_then(|config| config.with_client_cert_verifier(verifier).with_single_cert(chain.clone(), key.clone_key()))
+        .and_then(|config| {
+            config.with_client_cert_verifier(Arc::clone(&verifier)).with_single_cert(chain.clone(), key.clone_key())
+        })
         .map_err(|error| unusable(&files.key, error))?;
     let mut client = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&versions)
@@ -139,7 +153,7 @@ fn load(files: &CertificateFiles) -> Result<Loaded, String> {
         .map_err(|error| unusable(&files.key, error))?;
     // A resumed session would outlive the certificates that began it.
     client.resumption = rustls::client::Resumption::disabled();
-    Ok(Loaded { subject, connector: Arc::new(client).into(), acceptor: Arc::new(server).into() })
+    Ok(Loaded { subject, verifier, connector: Arc::new(client).into(), acceptor: Arc::new(server).into() })
 }
 
 /// Reads the certificates of a PEM file, of which there is at least one.
@@ -149,7 +163,30 @@ pub fn read_chain(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     if chain.is_empty() { Err(unusable(path, "it holds no certificate")) } else { Ok(chain) }
 }
 
-pub fn read_roots(path: &Path) -> Result<Arc<RootCertStore>, String> {
+/// The file with an authority's revocation lists. It need not exist.
+#[must_use]
+pub fn revocations_of(authority: &Path) -> PathBuf {
+    authority.with_extension("crl")
+}
+
+/// Reads the certificates of an authority and its revocation lists.
+pub fn read_authority(path: &Path) -> Result<ClientCertVerifierBuilder, String> {
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let (builder, path) =
+        (WebPkiClientVerifier::builder_with_provider(read_roots(path)?, provider), revocations_of(path));
+    if !path.exists() {
+        return Ok(builder);
+    }
+    let lists = CertificateRevocationListDer::pem_file_iter(&path).and_then(Iterator::collect::<Result<Vec<_>, _>>);
+    let lists = lists.map_err(|error| unusable(&path, error))?;
+    // A copy in progress leaves an empty file, which must not lift the revocations.
+    if lists.is_empty() {
+        return Err(unusable(&path, "it holds no revocation list"));
+    }
+    Ok(builder.with_crls(lists).allow_unknown_revocation_status())
+}
+
+fn read_roots(path: &Path) -> Result<Arc<RootCertStore>, String> {
     let mut roots = RootCertStore::empty();
     for certificate in read_chain(path)? {
         roots.add(certificate).map_err(|error| unusable(path, error))?;

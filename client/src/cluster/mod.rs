@@ -6,6 +6,7 @@
 pub mod reloaded;
 
 pub mod subject;
+pub mod watched;
 
 pub mod credentials;
 

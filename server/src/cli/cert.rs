@@ -1,4 +1,4 @@
-//! `meridian cert`: creates the certificates of a cluster, one by one or all at once.
+//! `meridian cert`: creates the certificates of a cluster, one by one or all at once, and revokes them.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -52,6 +52,12 @@ enum CertVerb {
         #[arg(value_parser = parse_name)]
         role: String,
     },
+    /// Revoke all certificates that a node or role has had so far
+    #[command(after_help = "Example: meridian cert revoke grafana")]
+    Revoke {
+        /// Name of the node or role
+        name: String,
+    },
 }
 
 #[derive(Debug, Args)]
@@ -90,6 +96,10 @@ pub fn run(CertArgs { dir, days, verb }: CertArgs) -> Result<(), Failure> {
             nodes.iter().try_for_each(|(holder, node)| create_node(&authority, *holder, node, days).map(drop))
         }
         CertVerb::CreateClient { role } => create_client(&Authority::open(&dir)?, &role, days).map(drop),
+        CertVerb::Revoke { name } => {
+            let list = Authority::open(&dir)?.revoke(&name)?;
+            print_line(&format!("{}: copy it beside ca.crt on every node; each then refuses {name}", list.display()))
+        }
     }
 }
 

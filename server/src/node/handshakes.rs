@@ -9,6 +9,7 @@ use std::time::{Duration, Instant};
 use futures::{Stream, StreamExt, future};
 use meridian_client::cluster::credentials::Credentials;
 use meridian_client::cluster::subject::Subject;
+use meridian_client::cluster::watched::Watched;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
 use tokio_rustls::server::TlsStream;
@@ -23,7 +24,7 @@ const WARNING_PAUSE: Duration = Duration::from_secs(1);
 
 /// A connection whose caller is known. Each of its requests has the caller as an extension.
 pub struct Certified {
-    stream: TlsStream<TcpStream>,
+    stream: Watched<TlsStream<TcpStream>>,
     caller: Arc<Subject>,
 }
 

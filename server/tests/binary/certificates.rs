@@ -3,6 +3,7 @@
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
 use meridian_client::cluster::subject::{Holder, Subject};
@@ -131,6 +132,39 @@ fn a_client_logs_in_by_the_certificate_of_its_role() {
     assert_eq!(log_in(&node, &format!("{app} password=x"), "SELECT 1").stdout, "1\n");
     certs.create("create-client app --days 0");
     assert_refused(&log_in(&node, &format!("{app} password=x"), ""), "");
+}
+
+#[tokio::test]
+async fn a_revoked_certificate_is_refused_and_loses_its_connection() {
+    let (certs, node) = Certs::with_node(&[]);
+    certs.create("create-node --data dn2=127.0.0.1");
+    let credentials = Credentials::open(CertificateFiles::of_node(Path::new(&certs.path("dn2")))).unwrap();
+    let meta = MetaClient::new(Channels::with_credentials(Some(Arc::new(credentials))), vec![node.cluster_address()]);
+    let deadline = tokio::time::Instant::now() + PATIENCE;
+    meta.timestamp(deadline).await.unwrap();
+    certs.create("revoke dn2");
+    while meta.timestamp(tokio::time::Instant::now() + Duration::from_secs(1)).await.is_ok() {
+        assert!(tokio::time::Instant::now() < deadline, "the open connection still works");
+    }
+    assert!(node.log().contains("Revoked"), "{}", node.log());
+
+    let superuser = certs.shown("meridian");
+    assert_eq!(log_in(&node, &superuser, "SELECT 1").stdout, "1\n");
+    certs.create("revoke meridian");
+    assert_refused(&log_in(&node, &superuser, ""), "");
+    std::fs::write(certs.path("n1/ca.crl"), "").unwrap();
+    assert_refused(&log_in(&node, &superuser, ""), "");
+    certs.create("create-client meridian");
+    assert_eq!(log_in(&node, &superuser, "SELECT 1").stdout, "1\n");
+
+    certs.create("revoke n1");
+    let status = format!("cluster status --timeout 2 --cluster {} --certs certs/meridian", node.cluster_address());
+    assert_refused(&certs.meridian(&status), "Revoked");
+    assert_refused(
+        &log_in(&node, &format!("{} sslcrl={}", certs.verified(), certs.path("ca.crl")), ""),
+        "verify failed",
+    );
+    assert_refused(&certs.meridian("cert revoke nobody"), "has issued no certificate");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::sync::{Arc, OnceLock};
 use meridian_client::cluster::CatalogView;
 use meridian_proto::role::Role;
 use meridian_proto::wire::SessionEncryption;
-use rustls::{CommonState, ServerConfig};
+use rustls::CommonState;
 use subtle::ConstantTimeEq;
 use tokio::sync::Mutex;
 use tokio::task::spawn_blocking;
@@ -71,8 +71,8 @@ impl Door {
     }
 
     /// The current certificates; `None` if TLS is not offered.
-    pub fn tls_config(&self) -> Option<ServerConfig> {
-        self.admission.identity.as_ref().map(Identity::config)
+    pub fn identity(&self) -> Option<&Identity> {
+        self.admission.identity.as_ref()
     }
 
     /// The catalog with all changes that any access node has acknowledged.

@@ -6,9 +6,10 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::{BufMut, BytesMut};
-use meridian_client::cluster::credentials::{peer_of, read_chain, read_key, read_roots, unusable};
+use meridian_client::cluster::credentials::{peer_of, read_authority, read_chain, read_key, revocations_of, unusable};
 use meridian_client::cluster::reloaded::Reloaded;
 use meridian_client::cluster::subject::Holder;
+use meridian_client::cluster::watched::{Verifier, Watch};
 use meridian_proto::wire::SessionEncryption;
 use ring::digest;
 use rustls::pki_types::CertificateDer;
@@ -30,6 +31,7 @@ pub struct Identity(Arc<Reloaded<Loaded>>);
 #[derive(Clone, Debug)]
 struct Loaded {
     config: Arc<ServerConfig>,
+    verifier: Verifier,
     /// Hash of the certificate for channel binding (RFC 5929, `tls-server-end-point`).
     binding: Arc<Vec<u8>>,
 }
@@ -40,13 +42,24 @@ impl Identity {
     /// # Errors
     /// What is wrong with the files.
     pub fn load(certificate: PathBuf, key: PathBuf, authority: Option<PathBuf>) -> Result<Self, String> {
-        let files = [&certificate, &key].into_iter().chain(&authority).cloned().collect();
+        let files = [&certificate, &key]
+            .into_iter()
+            .chain(&authority)
+            .cloned()
+            .chain(authority.as_deref().map(revocations_of))
+            .collect();
         Ok(Self(Arc::new(Reloaded::open(files, move || load(&certificate, &key, authority.as_deref()))?)))
     }
 
     /// A copy for another port, which sets its own protocols.
     pub fn config(&self) -> ServerConfig {
         ServerConfig::clone(&self.current().config)
+    }
+
+    /// Watches for the revocation of a connected client's certificate.
+    pub fn watch(&self, connection: &CommonState) -> Watch {
+        let identity = self.clone();
+        Watch::new(connection, move || identity.current().verifier)
     }
 
     fn current(&self) -> Loaded {
@@ -60,22 +73,21 @@ fn load(certificate: &Path, key: &Path, authority: Option<&Path>) -> Result<Load
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     // The access rules decide whether a client needs a certificate.
     let verifier = match authority {
-        Some(authority) => WebPkiClientVerifier::builder_with_provider(read_roots(authority)?, Arc::clone(&provider))
-            .allow_unauthenticated()
-            .build()
-            .map_err(|error| unusable(authority, error))?,
+        Some(authority) => {
+            read_authority(authority)?.allow_unauthenticated().build().map_err(|error| unusable(authority, error))?
+        }
         None => WebPkiClientVerifier::no_client_auth(),
     };
     let config = ServerConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?
-        .with_client_cert_verifier(verifier)
+        .with_client_cert_verifier(Arc::clone(&verifier))
         .with_single_cert(chain, read_key(key)?);
     let mut config = config.map_err(|error| unusable(key, error))?;
     config.alpn_protocols = vec![ALPN.to_vec()];
     // A resumed session would outlive the client's certificate.
     config.session_storage = Arc::new(rustls::server::NoServerSessionStorage {});
-    Ok(Loaded { config: Arc::new(config), binding })
+    Ok(Loaded { config: Arc::new(config), verifier, binding })
 }
 
 /// The role that a client's verified certificate names. The certificate of a node names no role.

@@ -111,11 +111,12 @@ impl Port {
         if first != [HANDSHAKE] {
             return Ok((Box::new(stream), Peer::new(address, None)));
         }
-        let mut config = self.door.tls_config().ok_or("a client asked for TLS, but `sql.certificate` is not set")?;
+        let identity = self.door.identity().ok_or("a client asked for TLS, but `sql.certificate` is not set")?;
+        let mut config = identity.config();
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         let stream = TlsAcceptor::from(Arc::new(config)).accept(stream).await?;
         let peer = Peer::new(address, Some(stream.get_ref().1));
-        Ok((Box::new(stream), peer))
+        Ok((Box::new(identity.watch(stream.get_ref().1).over(stream)?), peer))
     }
 
     async fn answer(self: Arc<Self>, peer: Arc<Peer>, request: Request) -> Response {
