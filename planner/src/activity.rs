@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
-use meridian_proto::wire;
+use meridian_proto::{TransactionId, wire};
 
 use crate::peers::Peers;
 use crate::settings::Settings;
@@ -38,6 +38,7 @@ pub(crate) struct Client {
     /// Settings of the session, which contain `application_name`.
     pub settings: Arc<Mutex<Settings>>,
     doing: Mutex<Doing>,
+    kept: Mutex<Vec<Weak<Kept>>>,
     link: OnceLock<Box<dyn Link>>,
 }
 
@@ -50,6 +51,26 @@ pub(crate) struct Doing {
     pub query: String,
     pub query_us: i64,
     pub transaction_us: Option<i64>,
+    /// The latest transaction on the data nodes.
+    pub writes: Option<TransactionId>,
+    /// Identifier of the snapshot that the open transaction keeps.
+    pub snapshot: Option<String>,
+    pub has_exported: bool,
+}
+
+/// A row of `pg_prepared_statements` or `pg_cursors`. It is listed until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Kept {
+    pub name: String,
+    pub query: String,
+    pub created_us: i64,
+    pub kind: KeptKind,
+}
+
+#[derive(Debug)]
+pub(crate) enum KeptKind {
+    Statement { types: Vec<u32>, is_from_sql: bool },
+    Cursor { holds: bool, scrolls: bool },
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
@@ -65,6 +86,18 @@ impl Activity {
     pub(crate) fn signal(&self, request: &wire::SignalSessionRequest) -> bool {
         let client = lock(&self.clients).get(&request.pid).cloned();
         client.is_some_and(|client| client.link.get().is_some_and(|link| link.signal(request)))
+    }
+
+    /// Changes the entry of a session; `None` if the session is not listed.
+    pub(crate) fn note<T>(&self, pid: i32, change: impl FnOnce(&mut Doing) -> T) -> Option<T> {
+        let client = lock(&self.clients).get(&pid).cloned()?;
+        Some(change(&mut lock(&client.doing)))
+    }
+
+    /// The prepared statements and cursors of the session that owns these settings.
+    pub(crate) fn kept_by(&self, settings: &Arc<Mutex<Settings>>) -> Vec<Arc<Kept>> {
+        let client = lock(&self.clients).values().find(|client| Arc::ptr_eq(&client.settings, settings)).cloned();
+        client.map(|client| lock(&client.kept).iter().filter_map(Weak::upgrade).collect()).unwrap_or_default()
     }
 
     pub(crate) fn clients(&self) -> Vec<(i32, Arc<Client>)> {
@@ -85,6 +118,7 @@ impl Activity {
             connected_us: now_us,
             settings: Arc::clone(settings),
             doing: Mutex::default(),
+            kept: Mutex::default(),
             link: OnceLock::new(),
         });
         lock(&self.clients).insert(pid, Arc::clone(&client));
@@ -109,6 +143,9 @@ impl Client {
             state: (!doing.state.is_empty()).then(|| doing.state.to_owned()),
             query: doing.query,
             encryption: self.link.get().and_then(|link| link.encryption()),
+            producer: doing.writes.map_or(0, |id| id.producer.0),
+            sequence: doing.writes.map_or(0, |id| id.sequence.0),
+            exported_snapshot: doing.snapshot.filter(|_| doing.has_exported),
         }
     }
 
@@ -128,6 +165,24 @@ pub(crate) struct Present {
 impl Present {
     pub(crate) fn attach(&self, link: Box<dyn Link>) {
         self.client.link.get_or_init(|| link);
+    }
+
+    /// Lists a prepared statement or a cursor that the running statement creates.
+    pub(crate) fn list(&self, name: &str, kind: KeptKind) -> Arc<Kept> {
+        let Doing { query, query_us, .. } = self.client.doing();
+        let new = Arc::new(Kept { name: name.to_owned(), query, created_us: query_us, kind });
+        let mut all = lock(&self.client.kept);
+        if all.len() == all.capacity() {
+            all.retain(|kept| kept.strong_count() > 0);
+        }
+        all.push(Arc::downgrade(&new));
+        new
+    }
+
+    pub(crate) fn note_snapshot(&self, id: Option<String>) {
+        let mut doing = lock(&self.client.doing);
+        doing.has_exported &= doing.snapshot == id;
+        doing.snapshot = id;
     }
 
     /// The text of the running statement, without secrets.

@@ -20,7 +20,7 @@ use meridian_proto::{NodeId, Refusal};
 use tokio::sync::Notify;
 use tokio::time::{Instant, sleep, timeout};
 
-pub(crate) use self::table::{Mode, Request};
+pub(crate) use self::table::{Mode, Request, conflict};
 use self::table::{Table, closes_circle};
 use crate::activity::Activity;
 use crate::error::SqlError;

@@ -33,13 +33,15 @@ pub enum CatalogType {
     /// An `Int2Vector` of oids.
     OidVector,
     OidArray,
+    RegclassArray,
+    RegtypeArray,
     /// The type of functions that return nothing.
     Void,
 }
 
 use CatalogType::{
-    Char, Cid, Int2Vector, Name, NodeTree, Oid, OidArray, OidVector, Regclass, Regcollation, Regnamespace, Regoper,
-    Regoperator, Regproc, Regprocedure, Regrole, Regtype, Void, Xid,
+    Char, Cid, Int2Vector, Name, NodeTree, Oid, OidArray, OidVector, Regclass, RegclassArray, Regcollation,
+    Regnamespace, Regoper, Regoperator, Regproc, Regprocedure, Regrole, Regtype, RegtypeArray, Void, Xid,
 };
 
 struct Entry {
@@ -54,7 +56,7 @@ const fn entry(catalog_type: CatalogType, name: &'static str, oid: u32, length: 
     Entry { catalog_type, name, oid, length }
 }
 
-const ENTRIES: [Entry; 19] = [
+const ENTRIES: [Entry; 21] = [
     entry(Oid, "oid", 26, 4),
     entry(Xid, "xid", 28, 4),
     entry(Cid, "cid", 29, 4),
@@ -73,6 +75,8 @@ const ENTRIES: [Entry; 19] = [
     entry(Int2Vector, "int2vector", 22, -1),
     entry(OidVector, "oidvector", 30, -1),
     entry(OidArray, "oid[]", 1028, -1),
+    entry(RegclassArray, "regclass[]", 2210, -1),
+    entry(RegtypeArray, "regtype[]", 2211, -1),
     entry(Void, "void", 2278, 4),
 ];
 
@@ -117,7 +121,7 @@ impl CatalogType {
                 name => Self::parse(name),
             },
             ast::DataType::Array(ast::ArrayElemTypeDef::SquareBracket(element, _)) => {
-                (Self::of_cast(element)? == Oid).then_some(OidArray)
+                Self::parse(&format!("{}[]", Self::of_cast(element)?.name()))
             }
             _ => None,
         }
@@ -129,7 +133,7 @@ impl CatalogType {
         match self {
             Name | Char | NodeTree | Void => DataType::Utf8,
             Int2Vector => list(DataType::Int16),
-            OidVector | OidArray => list(DataType::UInt32),
+            OidVector | OidArray | RegclassArray | RegtypeArray => list(DataType::UInt32),
             _ => DataType::UInt32,
         }
     }
@@ -145,7 +149,7 @@ impl CatalogType {
         let remembered = field.metadata().get(SQL_TYPE_KEY).and_then(|name| Self::parse(name));
         let fits = |catalog_type: &Self| {
             catalog_type.arrow() == *field.data_type()
-                || (catalog_type.is_written_out() && *field.data_type() == DataType::Utf8)
+                || (catalog_type.is_written_out() && *field.data_type() == catalog_type.written())
         };
         remembered.filter(fits).or_else(|| match field.data_type() {
             DataType::UInt32 => Some(Oid),
@@ -158,9 +162,25 @@ impl CatalogType {
     #[must_use]
     pub fn is_named(self) -> bool {
         matches!(
-            self,
+            self.element().unwrap_or(self),
             Regproc | Regprocedure | Regoper | Regoperator | Regclass | Regtype | Regrole | Regnamespace | Regcollation
         )
+    }
+
+    /// The type of the elements of an array of named OIDs.
+    #[must_use]
+    pub fn element(self) -> Option<Self> {
+        match self {
+            RegclassArray => Some(Regclass),
+            RegtypeArray => Some(Regtype),
+            _ => None,
+        }
+    }
+
+    /// The Arrow type of values that are written out.
+    #[must_use]
+    pub fn written(self) -> DataType {
+        if self.element().is_some() { DataType::new_list(DataType::Utf8, true) } else { DataType::Utf8 }
     }
 
     /// Whether elements count from 0.

@@ -1,15 +1,16 @@
 //! State that all sessions of an access node share.
 
+use std::collections::HashMap;
 use std::num::NonZeroUsize;
 use std::path::PathBuf;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::TrackConsumersPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::{SessionState, TaskContext};
-use meridian_client::cluster::{Cluster, Transactions};
+use meridian_client::cluster::{Cluster, Transaction, Transactions};
 use meridian_fragment::OperatorPool;
 use meridian_hyperfunctions::made::set_bytes_max;
 use meridian_proto::NodeId;
@@ -23,6 +24,7 @@ use crate::exec::heavy::HeavyThreads;
 use crate::exec::texts::{TEXT_BATCH_ROWS, TURN_BYTES, Texts};
 use crate::peers::Peers;
 use crate::plan_cache::PlanCache;
+use crate::role_memory::RolePool;
 use crate::sequences::Sequences;
 use crate::sql::functions::session::clock_us;
 use crate::sql::plan::base_state;
@@ -47,7 +49,8 @@ pub struct StatementResources {
     pub temporary_bytes_max: u64,
 }
 
-/// State of an access node's gateway.
+/// State of an access node's gateway. Clones share all of it.
+#[derive(Clone)]
 pub struct GatewayContext {
     pub cluster: Cluster,
     pub transactions: Transactions,
@@ -61,13 +64,17 @@ pub struct GatewayContext {
     text_tasks: Arc<TaskContext>,
     /// Turns for statements that store long texts.
     pub(crate) turns: Arc<Semaphore>,
-    pub(crate) heavy: HeavyThreads,
+    pub(crate) heavy: Arc<HeavyThreads>,
     pub(crate) plans: Arc<PlanCache>,
     pub(crate) locks: Arc<AdvisoryLocks>,
     pub(crate) sequences: Arc<Sequences>,
     pub(crate) activity: Arc<Activity>,
-    queries: AtomicU64,
+    queries: Arc<AtomicU64>,
+    limited: Arc<Mutex<Limited>>,
 }
+
+/// The contexts of open sessions with a memory limit, by role and limit.
+type Limited = HashMap<(String, u64), Weak<GatewayContext>>;
 
 impl GatewayContext {
     pub fn new(
@@ -104,13 +111,45 @@ impl GatewayContext {
             tasks,
             text_tasks,
             turns: Arc::new(Semaphore::new((memory_bytes / TURN_BYTES).clamp(2, Semaphore::MAX_PERMITS))),
-            heavy,
+            heavy: Arc::new(heavy),
             plans: Arc::default(),
             locks: Arc::new(AdvisoryLocks::new(peers.clone())),
             sequences,
             activity: Arc::new(Activity::new(peers, clock_us())),
-            queries: AtomicU64::new(1),
+            queries: Arc::new(AtomicU64::new(1)),
+            limited: Arc::default(),
         }))
+    }
+
+    /// The context that all sessions of a role share. A limit of 0 is none.
+    pub(crate) fn of_role(self: Arc<Self>, role: &str, limit_kib: u64) -> Arc<Self> {
+        if limit_kib == 0 {
+            return self;
+        }
+        let mut limited = self.limited.lock().unwrap_or_else(PoisonError::into_inner);
+        limited.retain(|_, context| context.strong_count() > 0);
+        let known = limited.entry((role.to_owned(), limit_kib)).or_default();
+        let context = known.upgrade().unwrap_or_else(|| Arc::new(self.within(limit_kib)));
+        *known = Arc::downgrade(&context);
+        context
+    }
+
+    fn within(&self, limit_kib: u64) -> Self {
+        let role = OperatorPool::new(usize::try_from(limit_kib << 10).unwrap_or(usize::MAX), OPERATOR_BYTES_MIN);
+        let memory_pool = Arc::new(RolePool { role, node: Arc::clone(&self.runtime.memory_pool) });
+        let runtime = Arc::new(RuntimeEnv { memory_pool, ..RuntimeEnv::clone(&self.runtime) });
+        let [tasks, text_tasks] = [&self.tasks, &self.text_tasks].map(|model| {
+            let tasks = TaskContext::from(&self.base).with_session_config(model.session_config().clone());
+            Arc::new(tasks.with_runtime(Arc::clone(&runtime)))
+        });
+        Self { runtime, tasks, text_tasks, ..self.clone() }
+    }
+
+    /// Begins a session's transaction on the data nodes, and notes it for `pg_blocking_pids`.
+    pub(crate) fn begin(&self, pid: i32) -> Transaction {
+        let transaction = self.transactions.begin();
+        self.activity.note(pid, |doing| doing.writes = Some(transaction.id()));
+        transaction
     }
 
     /// The execution context for a plan that stores such texts.

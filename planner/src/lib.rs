@@ -26,6 +26,7 @@ pub mod sql;
 pub mod exec;
 
 mod plan_cache;
+mod role_memory;
 pub mod context;
 mod stream;
 pub mod session;

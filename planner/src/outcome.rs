@@ -23,6 +23,8 @@ pub struct OutputColumn {
     pub sql_type: SqlType,
     /// Type of a column whose type exists only in catalogs. `sql_type` is then the type in which its values are stored.
     pub catalog_type: Option<CatalogType>,
+    /// OID of the column's enum type, whose values are stored as texts.
+    pub enum_oid: Option<u32>,
     /// PostgreSQL's type modifier. -1 if the number of digits is not declared, but follows from an expression.
     pub typmod: i32,
     /// OID and attnum of the table's column that this column returns unchanged; 0 and 0 for expressions.
@@ -34,7 +36,7 @@ impl OutputColumn {
     /// The type's `pg_type.oid`.
     #[must_use]
     pub fn type_oid(&self) -> u32 {
-        self.catalog_type.map_or_else(|| self.sql_type.oid(), CatalogType::oid)
+        self.enum_oid.or(self.catalog_type.map(CatalogType::oid)).unwrap_or_else(|| self.sql_type.oid())
     }
 
     /// The type's `pg_type.typlen`.

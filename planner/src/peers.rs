@@ -14,7 +14,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status};
 
 /// Longest wait for an access node's answer. The node only reads its memory.
-const CALL_TIMEOUT: Duration = Duration::from_secs(3);
+pub(crate) const CALL_TIMEOUT: Duration = Duration::from_secs(3);
 /// Low bits of a process number, which count the connections of a node. The node's id stands above them.
 pub(crate) const CONNECTION_BITS: u32 = 20;
 

@@ -6,6 +6,7 @@ mod query;
 mod ddl;
 mod workspace;
 mod savepoints;
+mod snapshots;
 
 mod checks;
 mod constraints;
@@ -67,14 +68,15 @@ use self::cursors::Cursors;
 use self::temporary::Temporary;
 use self::transaction::Open;
 pub(crate) use self::transaction::meta_deadline;
-use crate::activity::{Link, Present};
+use crate::activity::{Kept, KeptKind, Link, Present};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::actor::Actor;
 use crate::exec::catalog::NamedTables;
 use crate::outcome::{Notice, Notices, Outcome, OutputColumn};
 use crate::panics::caught;
-use crate::settings::Settings;
+use crate::role_memory::limit_kib;
+use crate::settings::{ROLE_MEMORY, Settings};
 use crate::sql::cut::Cut;
 use crate::sql::functions::session::clock_us;
 use crate::sql::parse::parse;
@@ -109,7 +111,7 @@ pub struct Session {
     /// Entry in the list of sessions; `None` until the session has a process number.
     present: Option<Present>,
     settings: Arc<Mutex<Settings>>,
-    prepared: HashMap<String, Prepared>,
+    prepared: HashMap<String, (Prepared, Option<Arc<Kept>>)>,
     notices: Notices,
     transaction: Option<Open>,
     copy: Option<CopyState>,
@@ -136,7 +138,12 @@ impl Session {
             !matches!(name.as_str(), "user" | "database" | "replication") && !name.starts_with("_pq_.")
         };
         let startup: Vec<_> = startup.into_iter().filter(ours).collect();
-        let settings = Arc::new(Mutex::new(Settings::new(&user, &startup)?));
+        let mut settings = Settings::new(&user, &startup)?;
+        let memory_kib = gateway.cluster.catalog.current().role_by_name(&user).map_or(0, |role| limit_kib(&role));
+        if settings.number(ROLE_MEMORY) != memory_kib {
+            settings.describe(ROLE_MEMORY, memory_kib.to_string());
+        }
+        let (gateway, settings) = (gateway.of_role(&user, memory_kib), Arc::new(Mutex::new(settings)));
         Ok(Self::with_settings(gateway, user, database, settings))
     }
 
@@ -275,17 +282,19 @@ impl Session {
 
     /// Saves a named prepared statement. Parse messages and SQL's PREPARE share one namespace. Fails with 42P05 if the
     /// name is taken.
-    pub fn save_prepared(&mut self, name: &str, prepared: Prepared) -> Result<(), SqlError> {
+    pub fn save_prepared(&mut self, name: &str, prepared: Prepared, is_from_sql: bool) -> Result<(), SqlError> {
         if self.prepared.contains_key(name) {
             return Err(SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")));
         }
-        self.prepared.insert(name.to_owned(), prepared);
+        let kind = KeptKind::Statement { types: prepared.parameters.iter().map(SqlType::oid).collect(), is_from_sql };
+        let listed = self.present.as_ref().map(|present| present.list(name, kind));
+        self.prepared.insert(name.to_owned(), (prepared, listed));
         Ok(())
     }
 
     /// Finds a named prepared statement; fails with 26000 if there is none.
     pub fn find_prepared(&self, name: &str) -> Result<Prepared, SqlError> {
-        let found = self.prepared.get(name).cloned();
+        let found = self.prepared.get(name).map(|(prepared, _)| prepared.clone());
         found.ok_or_else(|| SqlError::new("26000", format!("prepared statement \"{name}\" does not exist")))
     }
 

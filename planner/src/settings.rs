@@ -13,6 +13,8 @@ use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, TimeZone};
 use crate::error::SqlError;
 
 pub const SERVER_VERSION: &str = "15.13";
+/// A parameter that only a superuser sets, by ALTER ROLE.
+pub(crate) const ROLE_MEMORY: &str = "meridian.role_memory";
 
 /// The type of a parameter, which determines how values are checked.
 #[derive(Clone, Copy, Debug, PartialEq)]
@@ -130,6 +132,8 @@ static DEFINITIONS: &[Definition] = definitions! {
     "max_parallel_workers_per_gather" = "2", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel processes per executor node.";
     "meridian.enable_leaves" = "on", Kind::Bool, false, "Enables answers from metadata, series directories and ends of series instead of scans of all rows, and whole rows instead of an aggregate per column.";
     "meridian.enable_plan_cache" = "on", Kind::Bool, false, "Enables plans that are kept from one statement to the next.";
+    "meridian.role_memory" = "0", integer(0, INTEGER_MAX, Unit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";
+    "meridian.show_table_options" = "on", Kind::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";
     "password_encryption" = "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"]), false, "Chooses the algorithm for encrypting passwords.";
     "plan_cache_mode" = "auto", Kind::Enum(&["auto", "force_generic_plan", "force_custom_plan"]), false, "Controls the planner's selection of custom or generic plan.";
     "port" = "5433", Kind::Fixed, false, "Sets the TCP port the server listens on.";
@@ -285,6 +289,9 @@ impl Settings {
     /// Sets a parameter; with `local` until the end of the transaction. Returns the value as SHOW prints it.
     pub fn set(&mut self, name: &str, value: &str, local: bool) -> Result<String, SqlError> {
         let key = canonical_key(name);
+        if key == ROLE_MEMORY {
+            return Err(cannot_change(&key).with_hint("A superuser sets it by ALTER ROLE ... SET."));
+        }
         let value = self.check(&key, value)?;
         self.put(&key, Some(value), local);
         self.get(name)

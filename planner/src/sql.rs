@@ -18,6 +18,7 @@ mod alter;
 pub(crate) mod change;
 pub(crate) mod conflict;
 mod copy;
+pub(crate) mod table_options;
 mod create_table;
 mod cursors;
 mod ddl;

@@ -99,7 +99,7 @@ impl Table {
     }
 }
 
-fn conflict(one: &AdvisoryLock, other: &AdvisoryLock) -> bool {
+pub(crate) fn conflict(one: &AdvisoryLock, other: &AdvisoryLock) -> bool {
     one.key == other.key && one.pid != other.pid && !(one.is_shared && other.is_shared)
 }
 

@@ -19,6 +19,7 @@ mod roles;
 mod sequence_state;
 mod sequences;
 mod sessions;
+mod waits;
 mod signals;
 mod views;
 

@@ -7,7 +7,15 @@ use crate::outcome::OutputColumn;
 
 pub(super) fn column(name: &str, sql_type: SqlType) -> OutputColumn {
     let typmod = sql_type.typmod();
-    OutputColumn { name: name.to_owned(), sql_type, catalog_type: None, typmod, table_oid: 0, attnum: 0 }
+    OutputColumn {
+        name: name.to_owned(),
+        sql_type,
+        catalog_type: None,
+        enum_oid: None,
+        typmod,
+        table_oid: 0,
+        attnum: 0,
+    }
 }
 
 pub(super) fn text_column(name: &str) -> OutputColumn {

@@ -28,6 +28,7 @@ use crate::sql::constraints::{ConstraintSpec, SpecKind};
 use crate::sql::plan::{Planning, bind, output_columns};
 use crate::sql::sequences::of_type;
 use crate::sql::statement::{CreateTable, CreateTableAs, Insert, InsertSource, Like, Name, OnCommit};
+use crate::sql::table_options;
 
 impl Session {
     pub(super) async fn create_table(
@@ -35,8 +36,12 @@ impl Session {
         create: &CreateTable,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let is_all = self.is_alone() && create.on_commit == OnCommit::PreserveRows;
-        self.new_table(create, is_all, cancel).await?;
+        let is_all = self.is_alone() && create.on_commit == OnCommit::PreserveRows && create.options.is_empty();
+        if let Some(name) = self.new_table(create, is_all, cancel).await?.filter(|_| !create.options.is_empty()) {
+            for statement in self.parse(&table_options::script(&create.options, &name)?)? {
+                Box::pin(self.dispatch(&statement, &[], cancel)).await?;
+            }
+        }
         Ok(done("CREATE TABLE"))
     }
 

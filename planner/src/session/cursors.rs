@@ -16,6 +16,7 @@ use tokio_util::sync::CancellationToken;
 use self::rows::CursorRows;
 use super::Session;
 use super::query::PlannedQuery;
+use crate::activity::{Kept, KeptKind};
 use crate::error::SqlError;
 use crate::outcome::{Outcome, OutputColumn, RowStream};
 use crate::sql::statement::{Declare, Direction};
@@ -37,6 +38,7 @@ struct SqlCursor {
     is_committed: bool,
     number: u64,
     rows: Arc<Mutex<CursorRows>>,
+    _listed: Option<Arc<Kept>>,
 }
 
 impl Cursors {
@@ -119,7 +121,9 @@ impl Session {
         }
         self.cursors.declared += 1;
         let (number, rows) = (self.cursors.declared, Arc::new(Mutex::new(rows)));
-        let cursor = SqlCursor { columns, schema, holds: *holds, is_committed, number, rows };
+        let kind = KeptKind::Cursor { holds: *holds, scrolls: *scrolls };
+        let _listed = self.present.as_ref().map(|present| present.list(name, kind));
+        let cursor = SqlCursor { columns, schema, holds: *holds, is_committed, number, rows, _listed };
         self.cursors.by_name.insert(name.clone(), cursor);
         Ok(Outcome::Done { tag: "DECLARE CURSOR".to_owned() })
     }

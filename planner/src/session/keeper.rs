@@ -82,7 +82,7 @@ impl Session {
         };
         let wait = self.lock_wait();
         Keeper {
-            writes: writes.unwrap_or_else(|| self.gateway.transactions.begin()),
+            writes: writes.unwrap_or_else(|| self.gateway.begin(self.pid)),
             gateway: Arc::clone(&self.gateway),
             catalog: catalog.unchecked(),
             command,

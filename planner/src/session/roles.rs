@@ -24,6 +24,7 @@ use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::exec::code::lookup::definition_of;
 use crate::outcome::Outcome;
 use crate::password::verifier_of;
+use crate::settings::{ROLE_MEMORY, Settings};
 use crate::sql::plan::Planning;
 use crate::sql::roles::{MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement, Target, Targets};
 use crate::sql::statement::{Name, SetValue};
@@ -176,7 +177,7 @@ impl Session {
                 if id != catalog.actor.role {
                     check_manages(&catalog, id, &RoleOptions::default())?;
                 }
-                self.configure_role(id, parameter.as_deref(), value, cancel).await?;
+                self.configure_role(id, parameter.as_deref(), value, catalog.actor.is_superuser, cancel).await?;
             }
             RoleStatement::Drop { roles, if_exists } => self.drop_roles(roles, *if_exists, &catalog, cancel).await?,
             RoleStatement::Members(change) => self.change_members(change, &catalog, cancel).await?,
@@ -308,15 +309,23 @@ impl Session {
         id: RoleId,
         parameter: Option<&str>,
         value: &SetValue,
+        is_superuser: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        let is_protected = |name: &str| !is_superuser && name.trim().eq_ignore_ascii_case(ROLE_MEMORY);
         let value = match (parameter, value) {
+            (Some(name), _) if is_protected(name) => return Err(refused(&format!("set parameter \"{name}\""))),
+            (Some(ROLE_MEMORY), SetValue::Value(value)) => {
+                Some(Settings::new("", &[(ROLE_MEMORY.to_owned(), value.clone())])?.get(ROLE_MEMORY)?)
+            }
             // A wrong name or value is told now, not at the next login.
             (Some(name), SetValue::Value(value)) => Some(self.settings().clone().set(name, value, false)?),
             _ => None,
         };
         self.alter_role(id, cancel, |role| {
-            role.settings.retain(|(known, _)| parameter.is_some_and(|name| !known.eq_ignore_ascii_case(name)));
+            role.settings.retain(|(known, _)| {
+                is_protected(known) || parameter.is_some_and(|name| !known.eq_ignore_ascii_case(name))
+            });
             if let (Some(name), Some(value)) = (parameter, &value) {
                 role.settings.push((name.to_owned(), value.clone()));
             }

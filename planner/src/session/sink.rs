@@ -175,7 +175,7 @@ impl Session {
         self.transaction
             .as_mut()
             .map_or(own, |open| &mut open.writes)
-            .get_or_insert_with(|| self.gateway.transactions.begin())
+            .get_or_insert_with(|| self.gateway.begin(self.pid))
     }
 }
 

@@ -67,6 +67,7 @@ impl Session {
             Statement::SetConstraints { names, defers } => Box::pin(self.set_constraints(names, *defers, cancel)).await,
             Statement::LockTables { names } => self.lock_tables(names, cancel).await,
             Statement::CreateExtension { name, if_not_exists } => self.create_extension(name, *if_not_exists),
+            Statement::ImportSnapshot { id } => Box::pin(self.import_snapshot(id)).await,
             Statement::SetTransaction { modes, session } => {
                 self.set_modes(*modes, *session)?;
                 Ok(Outcome::Done { tag: "SET".to_owned() })
@@ -80,7 +81,7 @@ impl Session {
             Statement::Prepare { name, types, statement } => {
                 let known: Vec<_> = types.iter().cloned().map(Some).collect();
                 let prepared = Box::pin(self.prepare((**statement).clone(), &known)).await?;
-                self.save_prepared(name, prepared)?;
+                self.save_prepared(name, prepared, true)?;
                 Ok(Outcome::Done { tag: "PREPARE".to_owned() })
             }
             Statement::Execute { name, arguments } => {

@@ -252,6 +252,7 @@ impl Session {
         }
         let Some(open) = self.transaction.take() else { return Ok(()) };
         let committed = self.commit_open(open).await;
+        self.note_snapshot();
         self.cursors.end(committed.is_ok());
         self.settings().end(committed.is_ok());
         committed
@@ -303,6 +304,7 @@ impl Session {
         self.cursors.end(false);
         let Some(mut open) = self.transaction.take() else { return };
         open.discard(&self.gateway).await;
+        self.note_snapshot();
         self.settings().end(false);
     }
 
@@ -337,6 +339,7 @@ impl Session {
             }
             open.snapshot = keeps.then_some((snapshot, version));
             command = open.next_command();
+            self.note_snapshot();
         }
         Ok(Moment { snapshot, version, view, command, unseen: command })
     }

@@ -54,8 +54,8 @@ impl Session {
         tables: &[Arc<Table>],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (stamp, transactions) = (self.moment(cancel).await?.stamp(), self.gateway.transactions.clone());
-        let writes = self.open_mut()?.writes.get_or_insert_with(|| transactions.begin());
+        let (stamp, gateway, pid) = (self.moment(cancel).await?.stamp(), Arc::clone(&self.gateway), self.pid);
+        let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.begin(pid));
         for table in tables {
             writes.empty(table, stamp, false).await?;
         }

@@ -110,7 +110,8 @@ impl Session {
         self.check_unclaimed(&view)?;
         let mut chunks: Vec<ChunkId> = view.chunks_of(table).map(|chunk| chunk.id).collect();
         chunks.sort_unstable();
-        let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.transactions.begin());
+        let pid = self.pid;
+        let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.begin(pid));
         for chunk in chunks {
             cancellable(cancel, writes.lock_all(chunk, unchanged_since, wait)).await?;
         }

@@ -14,10 +14,10 @@ use crate::error::SqlError;
 const NAMESPACE: &str = "timescaledb";
 
 /// One option of a SET: `namespace.name = value`.
-struct Definition {
-    namespace: Option<String>,
-    name: String,
-    value: Option<String>,
+pub(super) struct Definition {
+    pub namespace: Option<String>,
+    pub name: String,
+    pub value: Option<String>,
 }
 
 /// Reads a statement from the word ALTER on.
@@ -53,7 +53,7 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 }
 
 /// Reads the options up to the closing parenthesis.
-fn definitions(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
+pub(super) fn definitions(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
     let mut definitions = Vec::new();
     loop {
         let (namespace, name) = cursor.qualified()?;
@@ -67,7 +67,7 @@ fn definitions(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
 }
 
 /// Reads an option's value: a text, a number or a word, as PostgreSQL's `def_arg`.
-fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
+pub(super) fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
     if let Some(text) = cursor.string() {
         return Ok(text);
     }
@@ -123,7 +123,7 @@ fn compression_options(definitions: Vec<Definition>, resets: bool) -> Result<Com
 }
 
 /// Reads a boolean as PostgreSQL's `boolin` does: any beginning of a word for true or false will do.
-fn boolean(name: &str, text: &str) -> Result<bool, SqlError> {
+pub(super) fn boolean(name: &str, text: &str) -> Result<bool, SqlError> {
     let folded = text.trim().to_ascii_lowercase();
     let begins = |words: &[&str]| !folded.is_empty() && words.iter().any(|word| word.starts_with(&folded));
     if begins(&["true", "yes", "1"]) || folded == "on" {
@@ -188,7 +188,7 @@ fn order_column(cursor: &mut Cursor) -> Result<OrderByName, SqlError> {
 }
 
 /// Reads a list of columns; `None` if the text is no such list. An empty text is an empty list.
-fn column_list<T>(text: &str, one: impl Fn(&mut Cursor) -> Result<T, SqlError>) -> Option<Vec<T>> {
+pub(super) fn column_list<T>(text: &str, one: impl Fn(&mut Cursor) -> Result<T, SqlError>) -> Option<Vec<T>> {
     let tokens = tokenize(text).ok()?;
     let mut cursor = Cursor::new(text, &tokens);
     let mut columns = Vec::new();

@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use super::ddl::create_table;
 use super::statement::{CreateTable, CreateTableAs, Like, Name, OnCommit, Statement, TEMPORARY};
 use super::syntax::{parse_query, parse_sql};
+use super::table_options;
 use super::tokens::Cursor;
 use crate::error::SqlError;
 
@@ -27,8 +28,9 @@ pub(super) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
     let from_list = cursor.rest();
     let inside = if cursor.eat(&Token::LParen) { cursor.up_to_close()? } else { &[] };
     let mut list = from_list[..from_list.len() - cursor.rest().len()].to_vec();
+    let options = table_options::read(&mut cursor)?;
     let (mut elements, on_commit) = (Cursor::new(text, inside), on_commit(&mut cursor, &table)?);
-    if cursor.eat_word("as") {
+    if options.is_empty() && cursor.eat_word("as") {
         let (columns, query) = (column_names(&mut elements)?, parse_query(text, cursor.rest())?);
         return Ok(Statement::CreateTableAs(
             CreateTableAs { table, columns, query, has_rows, on_commit, if_not_exists }.into(),
@@ -40,7 +42,7 @@ pub(super) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
     }
     match parse_sql(text, &[&all[..1], head, &list, cursor.rest()].concat())? {
         ast::Statement::CreateTable(create) if create.query.is_none() => {
-            Ok(Statement::CreateTable(CreateTable { table, like, on_commit, ..create_table(&create)? }.into()))
+            Ok(Statement::CreateTable(CreateTable { table, like, on_commit, options, ..create_table(&create)? }.into()))
         }
         _ => Err(SqlError::unsupported("this form of CREATE TABLE AS is not supported")),
     }

@@ -62,16 +62,8 @@ fn refuse_forms(table: &ast::CreateTable) -> Result<(), SqlError> {
     }
     match &table.table_options {
         CreateTableOptions::None => Ok(()),
-        CreateTableOptions::With(options) if options.iter().all(tunes_heap) => Ok(()),
         _ => refuse("CREATE TABLE ... WITH"),
     }
-}
-
-/// Whether a storage parameter only tunes PostgreSQL's heap, and so has no meaning for segments.
-fn tunes_heap(option: &ast::SqlOption) -> bool {
-    let ast::SqlOption::KeyValue { key, .. } = option else { return false };
-    let key = identifier(key);
-    key == "fillfactor" || key.starts_with("autovacuum_")
 }
 
 /// Reads a column with its constraints.

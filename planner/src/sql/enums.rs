@@ -176,6 +176,11 @@ impl Enums {
                     return Ok(of.marked(of.label(expr)));
                 }
             }
+            Expr::ScalarFunction(call) if call.name() == "pg_typeof" => {
+                if let Some(of) = call.args.first().and_then(|value| self.type_of(value, schema)) {
+                    return Ok(lit(of.shown()));
+                }
+            }
             Expr::AggregateFunction(call) => {
                 self.rank_order(&mut call.params.order_by, schema);
                 if let Some(extreme) = self.extreme(call, schema) {

@@ -5,7 +5,7 @@ use std::fmt;
 use std::hash::{Hash, Hasher};
 use std::sync::Arc;
 
-use arrow::array::{ArrayRef, AsArray, Int64Array, StringArray, UInt32Array};
+use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringArray, UInt32Array};
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, FieldRef, Int64Type, UInt32Type};
 use datafusion::common::config::ConfigOptions;
@@ -91,21 +91,50 @@ impl Identifiers {
         if plan.transformed { plan.map_data(LogicalPlan::recompute_schema) } else { Ok(plan) }
     }
 
+    /// Lets `array_to_string` join the names of objects, not their OIDs.
+    fn joined(&self, mut expr: Expr, schema: &DFSchema) -> Transformed<Expr> {
+        if let Expr::ScalarFunction(function) = &mut expr
+            && function.name() == "array_to_string"
+            && let Some(array) = function.args.first_mut()
+            && let Ok((_, field)) = array.to_field(schema)
+            && let Some(source) = CatalogType::of_field(&field).filter(|of| of.element().is_some() && !is_text(&field))
+        {
+            *array = call(&self.0, Direction::Write, source, std::mem::take(array));
+            return Transformed::yes(expr);
+        }
+        Transformed::no(expr)
+    }
+
     fn expr(&self, expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
-        let Expr::Cast(Cast { expr: value, field }) = expr else { return Ok(Transformed::no(expr)) };
+        let Expr::Cast(Cast { expr: value, field }) = expr else { return Ok(self.joined(expr, schema)) };
         let plain = |value: Box<Expr>, field: FieldRef| Ok(Transformed::no(Expr::Cast(Cast { expr: value, field })));
         // The type of a parameter is still unknown.
         let Ok((_, from)) = value.to_field(schema) else { return plain(value, field) };
-        let is_text = |field: &Field| field.data_type().is_string();
         match (CatalogType::of_field(&from), CatalogType::of_field(&field)) {
-            (_, Some(target)) if is_text(&from) && (target.is_named() || target == CatalogType::Char) => {
+            (_, Some(target)) if is_text(&from) && target.element().is_some() => {
+                let names = Expr::Cast(Cast { expr: value, field: Arc::new(texts().field(field.name(), true)) });
+                Ok(Transformed::yes(call(&self.0, Direction::Read, target, names)))
+            }
+            (_, Some(target)) if from.data_type().is_string() && (target.is_named() || target == CatalogType::Char) => {
                 Ok(Transformed::yes(call(&self.0, Direction::Read, target, *value)))
             }
-            (Some(source), _) if source.is_written_out() && !is_text(&from) && is_text(&field) => {
+            (Some(source), _) if source.element().is_some() && !is_text(&from) && is_text(&field) => {
+                let expr = Box::new(call(&self.0, Direction::Write, source, *value));
+                Ok(Transformed::yes(Expr::Cast(Cast { expr, field })))
+            }
+            (Some(source), _) if source.is_written_out() && !is_text(&from) && field.data_type().is_string() => {
                 Ok(Transformed::yes(call(&self.0, Direction::Write, source, *value)))
             }
             _ => plain(value, field),
         }
+    }
+}
+
+/// Whether a field holds texts, or arrays of them.
+fn is_text(field: &Field) -> bool {
+    match field.data_type() {
+        DataType::List(item) => item.data_type().is_string(),
+        other => other.is_string(),
     }
 }
 
@@ -118,7 +147,7 @@ fn call(objects: &Arc<dyn Objects>, direction: Direction, catalog_type: CatalogT
 /// Converts the columns of a plan to texts if only the catalog can format their values.
 pub(super) fn write_out(plan: LogicalPlan, objects: &Arc<dyn Objects>) -> Result<LogicalPlan> {
     let wanted = |field: &Field| {
-        let held = CatalogType::of_field(field).filter(|_| !field.data_type().is_string());
+        let held = CatalogType::of_field(field).filter(|_| !is_text(field));
         held.filter(|catalog_type| catalog_type.is_written_out())
     };
     if !plan.schema().fields().iter().any(|field| wanted(field).is_some()) {
@@ -198,17 +227,18 @@ impl ScalarUDFImpl for Identify {
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(if self.direction == Direction::Read { self.catalog_type.arrow() } else { DataType::Utf8 })
+        Ok(if self.direction == Direction::Read { self.catalog_type.arrow() } else { self.catalog_type.written() })
     }
 
     fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
         let nullable = args.arg_fields.iter().any(|field| field.is_nullable());
         Ok(Arc::new(match self.direction {
             Direction::Read => self.catalog_type.field(self.name(), nullable),
+            Direction::Write if self.catalog_type.element().is_some() => texts().field(self.name(), nullable),
             Direction::Write => SqlType::Text.field(self.name(), nullable),
             Direction::Show => {
                 let field = self.catalog_type.field(self.name(), nullable);
-                Field::new(self.name(), DataType::Utf8, nullable).with_metadata(field.metadata().clone())
+                Field::new(self.name(), self.catalog_type.written(), nullable).with_metadata(field.metadata().clone())
             }
         }))
     }
@@ -217,10 +247,8 @@ impl ScalarUDFImpl for Identify {
         let [argument] = args.args.as_slice() else { return internal_err!("{} takes one value", self.name()) };
         let whole = matches!(argument, ColumnarValue::Scalar(_));
         let values = argument.to_array(if whole { 1 } else { args.number_rows })?;
-        let result = match self.direction {
-            Direction::Read => self.read(&cast(&values, &DataType::Utf8)?)?,
-            Direction::Write | Direction::Show => self.write(&values)?,
-        };
+        let result =
+            if self.catalog_type.element().is_some() { self.of_arrays(values)? } else { self.of_values(&values)? };
         if whole {
             return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&result, 0)?));
         }
@@ -229,13 +257,31 @@ impl ScalarUDFImpl for Identify {
 }
 
 impl Identify {
+    fn of_values(&self, values: &ArrayRef) -> Result<ArrayRef> {
+        match self.direction {
+            Direction::Read => self.read(&cast(values, &DataType::Utf8)?),
+            Direction::Write | Direction::Show => self.write(values),
+        }
+    }
+
+    fn of_arrays(&self, values: ArrayRef) -> Result<ArrayRef> {
+        let Some(lists) = values.as_list_opt::<i32>() else { return internal_err!("{} takes arrays", self.name()) };
+        let elements = self.of_values(lists.values())?;
+        let item = Arc::new(Field::new_list_field(elements.data_type().clone(), true));
+        Ok(Arc::new(ListArray::try_new(item, lists.offsets().clone(), elements, lists.nulls().cloned())?))
+    }
+
+    fn kind_of_object(&self) -> CatalogType {
+        self.catalog_type.element().unwrap_or(self.catalog_type)
+    }
+
     fn read(&self, texts: &ArrayRef) -> Result<ArrayRef> {
         let texts = texts.as_string::<i32>();
         if self.catalog_type == CatalogType::Char {
             let first = |text: &str| text.chars().next().map(String::from).unwrap_or_default();
             return Ok(Arc::new(texts.iter().map(|text| text.map(first)).collect::<StringArray>()));
         }
-        let find = |text: Option<&str>| text.map(|text| self.objects.find(self.catalog_type, text)).transpose();
+        let find = |text: Option<&str>| text.map(|text| self.objects.find(self.kind_of_object(), text)).transpose();
         let oids = texts.iter().map(find).collect::<Result<UInt32Array, SqlError>>().map_err(external)?;
         Ok(Arc::new(oids))
     }
@@ -249,11 +295,15 @@ impl Identify {
             if oid == 0 {
                 return Ok("-".to_owned());
             }
-            Ok(self.objects.name(self.catalog_type, oid)?.unwrap_or_else(|| oid.to_string()))
+            Ok(self.objects.name(self.kind_of_object(), oid)?.unwrap_or_else(|| oid.to_string()))
         };
         let texts = oids.as_primitive::<UInt32Type>().iter().map(|oid| oid.map(write).transpose());
         Ok(Arc::new(texts.collect::<Result<StringArray, SqlError>>().map_err(external)?))
     }
+}
+
+fn texts() -> SqlType {
+    SqlType::Array(Box::new(SqlType::Text))
 }
 
 /// Writes vectors with blanks between their elements.

@@ -33,6 +33,7 @@ pub(crate) fn with_places(query: &ast::Query, known: &[Option<SqlType>]) -> Vec<
 fn sent_as(catalog_type: CatalogType) -> SqlType {
     match catalog_type.arrow() {
         DataType::UInt32 if !catalog_type.is_named() => SqlType::Int8,
+        DataType::List(_) if catalog_type.is_named() => SqlType::Array(Box::new(SqlType::Text)),
         DataType::List(_) => SqlType::Array(Box::new(SqlType::Int8)),
         _ => SqlType::Text,
     }

@@ -222,15 +222,6 @@ fn create(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     if !is_table {
         return create_object(cursor);
     }
-    // sqlparser cannot read options with a dot in their names.
-    let dotted = cursor.rest().windows(2).any(|pair| {
-        matches!(&pair[0].token, Token::Word(word) if ["tsdb", "timescaledb"].contains(&word.value.to_ascii_lowercase().as_str()))
-            && pair[1].token == Token::Period
-    });
-    if dotted {
-        return Err(SqlError::unsupported("CREATE TABLE ... WITH (tsdb....) is not supported")
-            .with_hint("Create the table, then SELECT create_hypertable(...)."));
-    }
     create_table::parse_create_table(cursor)
 }
 
@@ -421,8 +412,9 @@ fn set(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let local = cursor.eat_word("local");
     let _ = !local && cursor.is_word("session") && !cursor.is_word_at(1, "authorization") && cursor.eat_word("session");
     if cursor.eat_word("transaction") {
-        if cursor.is_word("snapshot") {
-            return Err(SqlError::unsupported("SET TRANSACTION SNAPSHOT is not supported"));
+        if cursor.eat_word("snapshot") {
+            let id = cursor.string().ok_or_else(|| cursor.error())?;
+            return cursor.expect_end().map(|()| Statement::ImportSnapshot { id });
         }
         return Ok(Statement::SetTransaction { modes: transaction_modes(cursor)?, session: false });
     }

@@ -677,7 +677,8 @@ pub(crate) fn output_columns(plan: &LogicalPlan) -> Result<Vec<OutputColumn>, Sq
         };
         let catalog_type = CatalogType::of_field(field);
         let name = shown(field.name()).to_owned();
-        Ok(OutputColumn { name, sql_type, catalog_type, typmod, table_oid: 0, attnum: 0 })
+        let enum_oid = Modifier::of_field(field).and_then(Modifier::enum_oid).filter(|_| sql_type == SqlType::Text);
+        Ok(OutputColumn { name, sql_type, catalog_type, enum_oid, typmod, table_oid: 0, attnum: 0 })
     };
     plan.schema().fields().iter().map(column).collect()
 }

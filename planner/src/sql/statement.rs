@@ -1,6 +1,7 @@
 //! The statements that a session can execute. Queries and expressions are stored as sqlparser's trees, since they are
 //! planned later. Everything else is parsed completely.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 
 use datafusion::sql::sqlparser::ast;
@@ -92,6 +93,10 @@ pub enum Statement {
     },
     Release {
         name: String,
+    },
+    /// SET TRANSACTION SNAPSHOT
+    ImportSnapshot {
+        id: String,
     },
     SetTransaction {
         modes: TransactionModes,
@@ -303,6 +308,8 @@ pub struct CreateTable {
     pub user_types: Vec<(usize, Name)>,
     /// The table whose columns come first.
     pub like: Option<Like>,
+    /// The WITH options of a hypertable; empty for a plain table.
+    pub options: BTreeMap<String, String>,
     pub on_commit: OnCommit,
     pub if_not_exists: bool,
 }

@@ -69,6 +69,32 @@ async fn advisory_locks_hold_over_all_access_nodes() {
 }
 
 #[tokio::test]
+async fn blockers_and_exported_snapshots_are_known_on_other_nodes() {
+    const BEGIN: &str = "BEGIN ISOLATION LEVEL REPEATABLE READ";
+    let cluster = Cluster::start(2, 1);
+    let (here, there) = pair(&cluster).await;
+    here.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1)").await;
+    let blocked = "SELECT pg_blocking_pids(pid) FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
+    let holder = here.one("SELECT ARRAY[pg_backend_pid()]").await;
+    for statement in ["UPDATE t SET v = v + 1", "SELECT pg_advisory_xact_lock(1)"] {
+        here.run(&format!("BEGIN; {statement}")).await;
+        tokio::join!(there.run(statement), async {
+            here.wait_for(blocked, &[&holder]).await;
+            here.run("COMMIT").await;
+        });
+    }
+
+    let id = here.one(&format!("{BEGIN}; SELECT pg_export_snapshot()")).await;
+    let import = format!("SET TRANSACTION SNAPSHOT '{id}'");
+    there.run("DELETE FROM t").await;
+    assert_eq!(there.fail(&import).await.0, "0A000");
+    assert_eq!(there.one(&format!("{BEGIN}; {import}; TABLE t")).await, "3");
+    assert_eq!(there.fail(&import).await.0, "25001");
+    here.run("COMMIT").await;
+    assert_eq!(there.fail(&format!("ROLLBACK; {BEGIN}; {import}")).await.0, "22023");
+}
+
+#[tokio::test]
 async fn racing_sessions_never_hold_a_lock_together() {
     let cluster = Cluster::start(3, 0);
     let holders = &std::cell::Cell::new(0);

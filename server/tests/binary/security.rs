@@ -169,3 +169,17 @@ fn http2_announces_its_limits_and_the_admin_port_changes_nothing() {
         assert!(answer.contains(" 405 "), "{answer}");
     }
 }
+
+#[test]
+fn a_role_keeps_to_its_memory_and_cannot_raise_it() {
+    let node = Node::start();
+    log_in(&node, "", "CREATE USER app; ALTER ROLE app SET meridian.role_memory = '1MB'");
+    let app = |statement| log_in(&node, "user=app options=--meridian.role_memory=0", statement);
+    assert_refused(&app("SET meridian.role_memory = 0"), "cannot be changed");
+    assert_refused(&app("ALTER ROLE app RESET meridian.role_memory"), "permission denied");
+    assert_eq!(app("ALTER ROLE app RESET ALL").stderr, "");
+    assert_eq!(app("SHOW meridian.role_memory").stdout, "1MB\n");
+    let large = "SELECT cardinality(array_agg(n)) FROM generate_series(1, 1000000) n";
+    assert_refused(&app(large), "memory");
+    assert_eq!(log_in(&node, "", large).stdout, "1000000\n");
+}

@@ -6,7 +6,7 @@ use meridian_proto::workspace::workspace_of;
 
 use super::code::PG_PROC;
 use super::fixed::functions;
-use super::relations::{ColumnRow, RelationKind, RelationRow, SCHEMAS, built_in, of_statement, schema_oid, schemas};
+use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statement, schema_oid, schemas};
 use super::types::type_row;
 use super::values::Named;
 use super::{comments, constraints, enums, roles, sequences};
@@ -22,6 +22,8 @@ pub(super) const EXTENSION_OID: u32 = 15_803;
 /// TimescaleDB's last release with distributed hypertables, whose functions and views we provide.
 pub(super) const EXTENSION_VERSION: &str = "2.13.1";
 pub(super) const EXTENSION_ABOUT: &str = "Enables scalable inserts and complex queries for time-series data";
+/// Schema of the tables that the gateway keeps for itself.
+const OWN_SCHEMA: &str = "_meridian";
 /// Number of the encoding UTF8, as in `pg_encoding_to_char`.
 const UTF8: i32 = 6;
 /// OIDs of catalogs. Together with an object's own OID they identify the object.
@@ -74,6 +76,7 @@ fn class(relation: &RelationRow) -> Named {
         ("relnamespace", relation.schema_oid.into()),
         ("relowner", relation.owner.0.into()),
         ("relacl", relation.access.clone().into()),
+        ("reloptions", relation.options.clone().into()),
         ("reltuples", ROW_ESTIMATE_UNKNOWN.into()),
         ("relpersistence", if workspace_of(&relation.schema).is_some() { "t" } else { "p" }.into()),
         ("relkind", kind.into()),
@@ -123,6 +126,14 @@ fn attribute(relation: u32, column: &ColumnRow) -> Named {
             ("attalign", of_type.align.into()),
             ("attstorage", of_type.storage.into()),
             ("attcollation", of_type.collation.into()),
+        ]);
+    } else {
+        // An enum type.
+        row.extend([
+            ("attlen", 4.into()),
+            ("attbyval", true.into()),
+            ("attalign", "i".into()),
+            ("attstorage", "p".into()),
         ]);
     }
     row
@@ -190,10 +201,13 @@ fn members(catalog: &StatementCatalog) -> Vec<Named> {
     let is_own = |schema: &str| {
         schema_oid(schema).is_some() && (schema.contains("timescaledb") || schema == MERIDIAN_INFORMATION)
     };
-    let schemas = SCHEMAS.iter().filter(|(_, name)| is_own(name)).map(|(oid, _)| (PG_NAMESPACE, *oid));
-    let views = of_statement(catalog)
+    let schemas = schemas(catalog)
         .into_iter()
-        .filter(|relation| relation.kind == RelationKind::View && is_own(&relation.schema));
+        .filter(|(_, name)| is_own(name) || name == OWN_SCHEMA)
+        .map(|(oid, _)| (PG_NAMESPACE, oid));
+    let views = of_statement(catalog).into_iter().filter(|relation| {
+        if relation.is_view() { is_own(&relation.schema) } else { relation.is_table() && relation.schema == OWN_SCHEMA }
+    });
     let views = views.map(|view| (PG_CLASS, view.oid));
     let member = |(class, oid): (u32, u32)| {
         vec![

@@ -24,6 +24,11 @@ pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
             ("typcategory", "E".into()),
             ("typisdefined", true.into()),
             ("typdelim", ",".into()),
+            // enum_in, enum_out, enum_recv and enum_send. ADBC chooses its decoder by them.
+            ("typinput", 3506.into()),
+            ("typoutput", 3507.into()),
+            ("typreceive", 3532.into()),
+            ("typsend", 3533.into()),
             ("typalign", "i".into()),
             ("typstorage", "p".into()),
             ("typtypmod", (-1).into()),

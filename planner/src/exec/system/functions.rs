@@ -173,6 +173,8 @@ static FUNCTIONS: &[Function] = &[
         let denied = || SqlError::new("42501", "permission denied for function pg_reload_conf");
         context.objects.catalog.actor.is_superuser.then_some(true.into()).ok_or_else(denied)
     }),
+    strict("pg_export_snapshot", &[], 0, GivesText, export_snapshot),
+    strict("pg_describe_object", &[Number, Number, Number], 3, GivesText, describe_object),
     strict("inet_server_addr", &[], 0, GivesText, |context, _| {
         Ok(context.environment.settings().text("listen_addresses").into())
     }),
@@ -230,6 +232,38 @@ static FUNCTIONS: &[Function] = &[
         found(context, arguments, CatalogType::Regrole)
     }),
 ];
+
+fn export_snapshot(context: &Context, _: &Arguments) -> Result<Value, SqlError> {
+    let id = context.objects.catalog.activity.note(context.environment.pid, |doing| {
+        doing.has_exported = true;
+        doing.snapshot.clone()
+    });
+    id.flatten().map(Value::Text).ok_or_else(|| {
+        SqlError::unsupported("only a REPEATABLE READ transaction can export its snapshot")
+            .with_hint("Begin with BEGIN ISOLATION LEVEL REPEATABLE READ.")
+    })
+}
+
+fn describe_object(context: &Context, arguments: &Arguments) -> Result<Value, SqlError> {
+    let (objects, oid) = (&context.objects, arguments.oid(1).unwrap_or_default());
+    let class = arguments.oid(0).and_then(|class| objects.relation(class)).map(|class| class.name.as_str());
+    let (kind, catalog_type) = match class.filter(|_| arguments.number(2) == Some(0)) {
+        Some("pg_class") => {
+            let Some(relation) = objects.relation(oid) else { return Ok(Value::Null) };
+            (relation.kind.word(), CatalogType::Regclass)
+        }
+        Some("pg_proc") if let Some(function) = function_by_oid(oid) => {
+            let types: Vec<_> = function.arguments.iter().filter_map(|oid| type_name(*oid, None)).collect();
+            return Ok(format!("function {}({})", function.name, types.join(",")).into());
+        }
+        Some("pg_proc") => ("function", CatalogType::Regprocedure),
+        Some("pg_namespace") => ("schema", CatalogType::Regnamespace),
+        Some("pg_type") => ("type", CatalogType::Regtype),
+        Some("pg_authid") => ("role", CatalogType::Regrole),
+        _ => return Err(SqlError::unsupported("pg_describe_object is not supported for this kind of object")),
+    };
+    Ok(objects.name(catalog_type, oid)?.map(|name| format!("{kind} {name}")).into())
+}
 
 fn parts_of_name(text: &str, is_strict: bool) -> Result<Vec<String>, SqlError> {
     let tokens = tokenize(text)?;
@@ -336,6 +370,7 @@ fn found(context: &Context, arguments: &Arguments, catalog_type: CatalogType) ->
 fn schemas(context: &Context, with_implicit: bool) -> Vec<String> {
     let path = context.environment.settings().text("search_path").to_owned();
     let named = path.split(',').map(|schema| schema.trim().trim_matches('"').to_owned());
+    let named = named.map(|schema| if schema == "$user" { context.environment.user.clone() } else { schema });
     let all = all_schemas(&context.objects.catalog);
     let mut schemas: Vec<_> = named.filter(|schema| all.iter().any(|(_, known)| known == schema)).collect();
     if with_implicit && !schemas.iter().any(|schema| schema == "pg_catalog") {

@@ -22,6 +22,7 @@ use crate::exec::cluster_views::{CLUSTER_VIEWS, MERIDIAN_INFORMATION, TIMESCALED
 use crate::exec::information::{INFORMATION_VIEWS, TIMESCALEDB_INFORMATION};
 use crate::exec::relation::INTERNAL;
 use crate::sql::plan::Relations;
+use crate::sql::table_options;
 
 /// Schemas with their OIDs. For PostgreSQL's own schemas these are PostgreSQL's OIDs.
 pub(super) const SCHEMAS: [(u32, &str); 7] = [
@@ -60,6 +61,8 @@ pub(super) struct RelationRow {
     /// Of a table: whether it has indexes, and how many CHECK constraints.
     pub has_indexes: bool,
     pub checks: usize,
+    /// The WITH options of a hypertable.
+    pub options: Option<Vec<String>>,
     /// Whether the table has foreign keys, or others point to it. PostgreSQL has triggers for these, and psql looks for
     /// foreign keys only where there are triggers.
     pub has_triggers: bool,
@@ -77,6 +80,17 @@ pub(super) struct ColumnRow {
     /// Its DEFAULT, or what a generated column is made of.
     pub default: Option<String>,
     pub generated: Option<GeneratedKind>,
+}
+
+impl RelationKind {
+    pub(super) fn word(self) -> &'static str {
+        match self {
+            Self::Table => "table",
+            Self::View => "view",
+            Self::Index => "index",
+            Self::Sequence => "sequence",
+        }
+    }
 }
 
 impl RelationRow {
@@ -108,6 +122,7 @@ impl RelationRow {
             access: None,
             has_indexes: false,
             checks: 0,
+            options: None,
             has_triggers: false,
         }
     }
@@ -143,6 +158,9 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
     for table in tables {
         let schema = (schema_of(&table.namespace), table.namespace.as_str());
         let mut row = RelationRow::of_table(&table, schema).owned(catalog);
+        if catalog.settings().is_on("meridian.show_table_options") {
+            row.options = table_options::shown(&table);
+        }
         if catalog.searches(crate::exec::catalog::PUBLIC) {
             let defaults = row.columns.iter_mut().filter_map(|column| column.default.as_mut());
             defaults.for_each(|default| *default = default.replace("nextval('public.", "nextval('"));

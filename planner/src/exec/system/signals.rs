@@ -1,9 +1,9 @@
-//! `pg_cancel_backend` and `pg_terminate_backend`, for sessions on any access node.
+//! `pg_cancel_backend`, `pg_terminate_backend` and `pg_blocking_pids`, for sessions on any access node.
 
 use std::hash::{Hash, Hasher};
 use std::sync::{Arc, PoisonError};
 
-use arrow::array::{AsArray, BooleanArray};
+use arrow::array::{ArrayRef, AsArray, BooleanArray};
 use arrow::datatypes::{DataType, Int32Type};
 use async_trait::async_trait;
 use datafusion::common::{Result, internal_err};
@@ -12,18 +12,21 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use meridian_proto::role::SIGNAL_BACKEND;
 use meridian_proto::wire::SignalSessionRequest;
 
+use super::waits::blockers;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::{Notice, Notices};
+use crate::peers::Peers;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
 
 const CANCEL: &str = "pg_cancel_backend";
 const TERMINATE: &str = "pg_terminate_backend";
+const BLOCKING: &str = "pg_blocking_pids";
 
 pub(super) fn find(name: &str, catalog: &StatementCatalog, environment: &Environment) -> Option<Arc<ScalarUDF>> {
     let function = Signal {
-        name: [CANCEL, TERMINATE].into_iter().find(|known| *known == name)?,
+        name: [CANCEL, TERMINATE, BLOCKING].into_iter().find(|known| *known == name)?,
         catalog: catalog.clone(),
         notices: Arc::clone(&environment.notices),
         signature: Signature::any(1, Volatility::Volatile),
@@ -40,9 +43,16 @@ struct Signal {
 }
 
 impl Signal {
-    async fn send(&self, pids: Vec<Option<i32>>) -> Result<BooleanArray, SqlError> {
+    async fn answer(&self, pids: Vec<Option<i32>>) -> Result<ArrayRef, SqlError> {
         let peers =
             self.catalog.activity.peers.as_ref().ok_or_else(|| SqlError::new("XX000", "there is no cluster"))?;
+        Ok(match self.name {
+            BLOCKING => Arc::new(blockers(peers, pids).await?),
+            _ => Arc::new(self.send(peers, pids).await?),
+        })
+    }
+
+    async fn send(&self, peers: &Peers, pids: Vec<Option<i32>>) -> Result<BooleanArray, SqlError> {
         let sessions = peers.sessions().await?;
         let mut answers = Vec::with_capacity(pids.len());
         for pid in pids {
@@ -80,8 +90,8 @@ impl Signal {
 impl AsyncScalarUDFImpl for Signal {
     async fn invoke_async_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let pids = args.args[0].cast_to(&DataType::Int32, None)?.into_array(args.number_rows)?;
-        let answers = self.send(pids.as_primitive::<Int32Type>().iter().collect()).await.map_err(external)?;
-        Ok(ColumnarValue::Array(Arc::new(answers)))
+        let answers = self.answer(pids.as_primitive::<Int32Type>().iter().collect()).await.map_err(external)?;
+        Ok(ColumnarValue::Array(answers))
     }
 }
 
@@ -95,7 +105,7 @@ impl ScalarUDFImpl for Signal {
     }
 
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
-        Ok(DataType::Boolean)
+        Ok(if self.name == BLOCKING { DataType::new_list(DataType::Int32, true) } else { DataType::Boolean })
     }
 
     fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {

@@ -7,6 +7,7 @@ use meridian_proto::object::ObjectKind;
 use super::catalogs::{EXTENSION, EXTENSION_VERSION};
 use super::relations::{RelationKind, RelationRow, built_in, of_statement};
 use super::values::{Named, Value};
+use crate::activity::{Kept, KeptKind};
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::settings::listing::Listed;
 use crate::sql::statement::Name;
@@ -24,6 +25,9 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
             of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
         }
         "pg_settings" => catalog.settings().listed().into_iter().map(setting).collect(),
+        "pg_prepared_statements" | "pg_cursors" => {
+            catalog.activity.kept_by(&catalog.settings).iter().filter_map(|kept| kept_row(kept, view)).collect()
+        }
         "pg_available_extensions" => vec![vec![
             ("name", EXTENSION.into()),
             ("default_version", EXTENSION_VERSION.into()),
@@ -74,6 +78,25 @@ fn counted(table: &RelationRow) -> Named {
         ("schemaname", table.schema.as_str().into()),
         ("relname", table.name.as_str().into()),
     ]
+}
+
+fn kept_row(kept: &Kept, view: &str) -> Option<Named> {
+    let mut row: Named = match (&kept.kind, view) {
+        (KeptKind::Statement { types, is_from_sql }, "pg_prepared_statements") => vec![
+            ("prepare_time", Value::Time(kept.created_us)),
+            ("parameter_types", Value::Numbers(types.iter().copied().map(i64::from).collect())),
+            ("from_sql", (*is_from_sql).into()),
+        ],
+        (KeptKind::Cursor { holds, scrolls }, "pg_cursors") => vec![
+            ("creation_time", Value::Time(kept.created_us)),
+            ("is_holdable", (*holds).into()),
+            ("is_binary", false.into()),
+            ("is_scrollable", (*scrolls).into()),
+        ],
+        _ => return None,
+    };
+    row.extend([("name", kept.name.as_str().into()), ("statement", kept.query.as_str().into())]);
+    Some(row)
 }
 
 fn time_zone(zone: Tz) -> Named {

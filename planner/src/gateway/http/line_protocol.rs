@@ -31,7 +31,7 @@ pub fn decode(body: &[u8], precision: Option<&str>, now_us: i64) -> Result<Point
     let mut column_count = 0;
     for (number, line) in (1..).zip(split_lines(text)) {
         let Some(parsed) = parse_lines(line.trim_end_matches('\r')).next() else { continue };
-        let parsed = parsed.map_err(|error| SqlError::new("22P04", error.to_string()));
+        let parsed = parsed.map_err(malformed);
         match parsed.and_then(|line| Ok((line.timestamp.map_or(Ok(now_us), |count| time_us(count, unit_ns))?, line))) {
             Ok((time, mut line)) => {
                 // Some senders write the fields in another order each time.
@@ -125,6 +125,17 @@ fn unit_ns(precision: &str) -> Result<i128, SqlError> {
         "h" => 3_600_000_000_000,
         _ => return Err(SqlError::new("22023", format!("precision \"{precision}\" is none of ns, us, ms, s, m, h"))),
     })
+}
+
+fn malformed(error: influxdb_line_protocol::Error) -> SqlError {
+    let message = match error {
+        // The parser's own text only names one of its functions.
+        influxdb_line_protocol::Error::GenericParsingError { .. } => {
+            "expected measurement[,tag=value...] field=value[,...] [timestamp]".to_owned()
+        }
+        other => other.to_string(),
+    };
+    SqlError::new("22P04", message)
 }
 
 /// The range is that of nanoseconds in 64 bits, so a wrong precision creates no chunks in far years.

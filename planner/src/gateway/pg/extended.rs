@@ -72,7 +72,7 @@ impl Connection<'_> {
         }
         match saved.prepared {
             Some(prepared) => {
-                self.session.save_prepared(&name, prepared)?;
+                self.session.save_prepared(&name, prepared, false)?;
                 self.declared.insert(name, (saved.oids, saved.shown));
             }
             None => {

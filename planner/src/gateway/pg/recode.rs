@@ -103,6 +103,7 @@ mod tests {
             name: "größe".to_owned(),
             sql_type: SqlType::Int4,
             catalog_type: None,
+            enum_oid: None,
             typmod: -1,
             table_oid: 0,
             attnum: 0,

@@ -6,7 +6,10 @@ CREATE TABLE app.sites (id serial PRIMARY KEY, name varchar(20) NOT NULL UNIQUE,
 CREATE TABLE app.parts (id int GENERATED ALWAYS AS IDENTITY, n int, twice int GENERATED ALWAYS AS (n * 2) STORED);
 CREATE TABLE readings (time timestamptz NOT NULL DEFAULT now(), site int REFERENCES app.sites ON DELETE CASCADE,
     value numeric(8,2) DEFAULT 1.5, tags text[], about jsonb, "Raw" bytea);
-SELECT create_hypertable('readings', 'time');
+SELECT create_hypertable('readings', 'time', 'site', 2, chunk_time_interval => INTERVAL '36 hours');
+ALTER TABLE readings SET (timescaledb.compress, timescaledb.compress_segmentby = 'site', timescaledb.compress_orderby = 'value NULLS FIRST');
+CREATE TABLE app."It's" ("At" bigint, "A b" text, c int, PRIMARY KEY ("At", "A b", c))
+    WITH (tsdb.hypertable, tsdb.partition_column = 'At', tsdb.chunk_interval = 1000000, tsdb.hash_partitions = '"A b" 2, c 3');
 CREATE TABLE notes (id serial PRIMARY KEY, parent int REFERENCES notes);
 CREATE INDEX ON readings (site, time);
 CREATE VIEW totals AS SELECT name, sum(value) AS total FROM readings JOIN app.sites s ON s.id = site GROUP BY name;

@@ -37,16 +37,16 @@ async fn pgbench_fills_its_tables_and_keeps_its_balance() {
 
 #[tokio::test]
 async fn a_dump_is_read_back() {
-    let (source, target, file) = (Node::start(), Node::start(), tempfile::NamedTempFile::new().unwrap());
-    let (old, new, path) = (source.connect().await, target.connect().await, file.path().to_str().unwrap());
+    let (source, target, folder) = (Node::start(), Node::start(), tempfile::tempdir().unwrap());
+    let (old, new, path) = (source.connect().await, target.connect().await, folder.path().to_str().unwrap());
     tokio::join!(old.run("CREATE ROLE reader"), new.run("CREATE ROLE reader"));
     tool("psql", source.sql_port(), &["-X", "-vON_ERROR_STOP=1", "-f", &format!("{FOLDER}/dumped.sql")]);
-    tool("pg_dump", source.sql_port(), &["--format=custom", "--file", path]);
-    let restore = |section| tool("pg_restore", target.sql_port(), &["--dbname=meridian", "--section", section, path]);
-    restore("pre-data");
-    new.run("SELECT create_hypertable('readings', 'time')").await;
-    restore("data");
-    restore("post-data");
+    tool("pg_dump", source.sql_port(), &["--format=directory", "--jobs=2", "--file", path]);
+    tool("pg_restore", target.sql_port(), &["--dbname=meridian", "--jobs=2", path]);
+    for view in ["dimensions", "compression_settings"] {
+        let query = format!("SELECT * FROM timescaledb_information.{view} ORDER BY 2, 3");
+        assert_eq!(old.rows(&query).await, new.rows(&query).await, "{view}");
+    }
     for query in ["TABLE readings ORDER BY 1", "TABLE app.sites ORDER BY 1", "TABLE app.parts", "TABLE big"] {
         assert_eq!(old.rows(query).await, new.rows(query).await, "{query}");
     }

@@ -61,3 +61,29 @@ DROP VIEW meridian.public.names CASCADE
 -- Types, as Npgsql and postgres.js load them
 SELECT t.typname, CASE WHEN p.proname = 'array_recv' THEN 'a' ELSE t.typtype::text END, CASE WHEN t.typtype = 'm' THEN (SELECT rngtypid FROM pg_range WHERE rngmultitypid = t.oid) ELSE t.typelem END::bigint AS element FROM pg_type t LEFT JOIN pg_proc p ON p.oid = t.typreceive LEFT JOIN pg_class c ON c.oid = t.typrelid WHERE t.typname IN ('int4', '_int4', 'jsonb') ORDER BY 1
 SELECT e.oid, e.typarray FROM pg_type a JOIN pg_type e ON e.oid = a.typelem WHERE a.typcategory = 'A' AND e.oid IN (16, 25) GROUP BY 1, 2 ORDER BY 1
+
+-- Arrays of object identifiers
+SELECT '{int4,NULL,float8}'::regtype[] AS a, ARRAY['sites']::regclass[] AS b, ARRAY[23, 25]::regtype[]::text[] AS c, '{bool}'::regtype[]::text AS d
+SELECT attname FROM pg_attribute WHERE attrelid = 'pg_am'::regclass AND attnum > 0 AND atttypid = ANY ('{name,regproc}'::regtype[]) ORDER BY 1
+SELECT array_to_string(proargtypes::regtype[], ', ') FROM pg_proc WHERE proname = 'make_date'
+SELECT '{nothing}'::regtype[]
+SELECT pg_describe_object('pg_class'::regclass, 'sites'::regclass, 0), pg_blocking_pids(1)
+
+-- Enum values have their own type
+CREATE TYPE level AS ENUM ('low', 'high')
+CREATE TABLE alarms (l level)
+INSERT INTO alarms VALUES ('high') RETURNING l
+SELECT l, l::text AS a, l::text || 'er' AS b, upper(l::text), 'low'::level AS c, pg_typeof(l)::text AS d, coalesce(l, 'low') FROM alarms
+SELECT max(l), min(l::text), count(l) FROM alarms
+
+-- The state of a session
+PREPARE kept(int, text) AS SELECT $1, $2
+SELECT name, statement, parameter_types FROM pg_prepared_statements WHERE from_sql
+DEALLOCATE kept
+SELECT name FROM pg_prepared_statements WHERE from_sql
+BEGIN ISOLATION LEVEL REPEATABLE READ READ ONLY
+DECLARE walk SCROLL CURSOR FOR SELECT 1
+SELECT name, statement, is_holdable, is_scrollable FROM pg_cursors
+COMMIT AND CHAIN
+SELECT current_setting('transaction_isolation') AS a, current_setting('transaction_read_only') AS b, count(*) FROM pg_cursors
+COMMIT
