@@ -105,7 +105,8 @@ impl Client {
         let expiry = self.endpoints.expiry();
         let attempt =
             |mut stub: Stub, request| async move { Rows::open(stub.query(request).await?.into_inner(), expiry).await };
-        self.endpoints.call(Retry::NotApplied, QueryRequest { sql: sql.to_owned(), parameters }, attempt).await
+        let request = QueryRequest { sql: sql.to_owned(), parameters, accepts_runs: true };
+        self.endpoints.call(Retry::NotApplied, request, attempt).await
     }
 }
 

@@ -2,6 +2,8 @@
 
 #![cfg_attr(not(test), deny(clippy::cast_possible_truncation, clippy::cast_sign_loss))]
 
+mod runs;
+
 use arrow::array::{Array, AsArray, GenericListArray, OffsetSizeTrait, RecordBatch};
 use arrow::buffer::Buffer;
 use arrow::datatypes::DataType;
@@ -16,6 +18,7 @@ mod generated {
 }
 
 pub use generated::*;
+pub use runs::pack_runs;
 
 /// Largest request that a server accepts.
 pub const MESSAGE_BYTES_MAX: usize = 32 << 20;
@@ -35,7 +38,7 @@ pub fn encode_batch(batch: &RecordBatch) -> Result<Bytes, ArrowError> {
 /// Decodes a server's stream, which has one batch.
 pub fn decode_batch(bytes: Bytes) -> Result<RecordBatch, ArrowError> {
     let batch = StreamDecoder::new().decode(&mut Buffer::from(bytes))?;
-    batch.ok_or_else(|| ArrowError::IpcError("the stream has no batch".to_owned()))
+    runs::unpack_runs(&batch.ok_or_else(|| ArrowError::IpcError("the stream has no batch".to_owned()))?)
 }
 
 /// Size of a batch's own values. A slice shares larger buffers, which do not count.

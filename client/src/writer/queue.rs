@@ -11,15 +11,14 @@ use crate::options::WriterOptions;
 use crate::row::Row;
 use crate::v1::{MESSAGE_BYTES_MAX, size_bytes, slices};
 
-/// Rows for which a new builder has room.
-const BUILDER_ROWS: usize = 1024;
-
 pub(super) struct Queue {
     options: WriterOptions,
     open: Option<Open>,
     sealed: VecDeque<Batch>,
     /// Number of rows in all batches sealed so far.
     row_count: u64,
+    /// Rows of the last batch. New builders have room for as many, since growing copies their values.
+    last_rows: usize,
 }
 
 /// The rows of one request.
@@ -42,7 +41,7 @@ struct Open {
 impl Queue {
     pub fn new(mut options: WriterOptions) -> Self {
         options.batch_bytes = options.batch_bytes.min(MESSAGE_BYTES_MAX / 2);
-        Self { options, open: None, sealed: VecDeque::new(), row_count: 0 }
+        Self { options, open: None, sealed: VecDeque::new(), row_count: 0, last_rows: 0 }
     }
 
     pub fn has_room(&self) -> bool {
@@ -59,7 +58,7 @@ impl Queue {
         if self.open.as_ref().is_some_and(|open| open.builders.is_empty() || !Arc::ptr_eq(&open.schema, schema)) {
             self.seal();
         }
-        let builders = || schema.fields().iter().map(|field| make_builder(field.data_type(), BUILDER_ROWS)).collect();
+        let builders = || schema.fields().iter().map(|field| make_builder(field.data_type(), self.last_rows)).collect();
         let open = self.open.get_or_insert_with(|| Open::new(schema, builders()));
         open.bytes += row.append(&mut open.builders);
         open.rows += 1;
@@ -116,6 +115,7 @@ impl Queue {
         }
         self.sealed.push_back(Batch { first_row: self.row_count, parts });
         self.row_count += rows as u64;
+        self.last_rows = rows;
     }
 
     fn seal_if_full(&mut self) -> bool {

@@ -14,7 +14,7 @@ _sym_db = _symbol_database.Default()
 
 
 
-DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ameridian/v1/database.proto\x12\x0bmeridian.v1\"/\n\x0cQueryRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\x12\n\nparameters\x18\x02 \x01(\x0c\"<\n\rQueryResponse\x12\x0e\n\x04rows\x18\x01 \x01(\x0cH\x00\x12\x13\n\trow_count\x18\x02 \x01(\x04H\x00\x42\x06\n\x04part\"\x1e\n\x0f\x44\x65scribeRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\"7\n\x10\x44\x65scribeResponse\x12\x12\n\nparameters\x18\x01 \x01(\x0c\x12\x0f\n\x07\x63olumns\x18\x02 \x01(\x0c\"e\n\rIngestRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\x0c\n\x04rows\x18\x02 \x01(\x0c\x12 \n\x02id\x18\x03 \x01(\x0b\x32\x14.meridian.v1.BatchId\x12\x15\n\rskip_bad_rows\x18\x04 \x01(\x08\"-\n\x07\x42\x61tchId\x12\x10\n\x08producer\x18\x01 \x01(\t\x12\x10\n\x08sequence\x18\x02 \x01(\x04\"e\n\x0eIngestResponse\x12\x14\n\x0crows_written\x18\x01 \x01(\x04\x12\'\n\x08rejected\x18\x02 \x03(\x0b\x32\x15.meridian.v1.RowError\x12\x14\n\x0cis_duplicate\x18\x03 \x01(\x08\"@\n\x08RowError\x12\x0b\n\x03row\x18\x01 \x01(\x04\x12\'\n\x05\x65rror\x18\x02 \x01(\x0b\x32\x18.meridian.v1.ErrorReport\"l\n\x0b\x45rrorReport\x12\x10\n\x08sqlstate\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x13\n\x06\x64\x65tail\x18\x03 \x01(\tH\x00\x88\x01\x01\x12\x11\n\x04hint\x18\x04 \x01(\tH\x01\x88\x01\x01\x42\t\n\x07_detailB\x07\n\x05_hint2\xd8\x01\n\x08\x44\x61tabase\x12@\n\x05Query\x12\x19.meridian.v1.QueryRequest\x1a\x1a.meridian.v1.QueryResponse0\x01\x12G\n\x08\x44\x65scribe\x12\x1c.meridian.v1.DescribeRequest\x1a\x1d.meridian.v1.DescribeResponse\x12\x41\n\x06Ingest\x12\x1a.meridian.v1.IngestRequest\x1a\x1b.meridian.v1.IngestResponseb\x06proto3')
+DESCRIPTOR = _descriptor_pool.Default().AddSerializedFile(b'\n\x1ameridian/v1/database.proto\x12\x0bmeridian.v1\"E\n\x0cQueryRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\x12\x12\n\nparameters\x18\x02 \x01(\x0c\x12\x14\n\x0c\x61\x63\x63\x65pts_runs\x18\x03 \x01(\x08\"<\n\rQueryResponse\x12\x0e\n\x04rows\x18\x01 \x01(\x0cH\x00\x12\x13\n\trow_count\x18\x02 \x01(\x04H\x00\x42\x06\n\x04part\"\x1e\n\x0f\x44\x65scribeRequest\x12\x0b\n\x03sql\x18\x01 \x01(\t\"7\n\x10\x44\x65scribeResponse\x12\x12\n\nparameters\x18\x01 \x01(\x0c\x12\x0f\n\x07\x63olumns\x18\x02 \x01(\x0c\"e\n\rIngestRequest\x12\r\n\x05table\x18\x01 \x01(\t\x12\x0c\n\x04rows\x18\x02 \x01(\x0c\x12 \n\x02id\x18\x03 \x01(\x0b\x32\x14.meridian.v1.BatchId\x12\x15\n\rskip_bad_rows\x18\x04 \x01(\x08\"-\n\x07\x42\x61tchId\x12\x10\n\x08producer\x18\x01 \x01(\t\x12\x10\n\x08sequence\x18\x02 \x01(\x04\"e\n\x0eIngestResponse\x12\x14\n\x0crows_written\x18\x01 \x01(\x04\x12\'\n\x08rejected\x18\x02 \x03(\x0b\x32\x15.meridian.v1.RowError\x12\x14\n\x0cis_duplicate\x18\x03 \x01(\x08\"@\n\x08RowError\x12\x0b\n\x03row\x18\x01 \x01(\x04\x12\'\n\x05\x65rror\x18\x02 \x01(\x0b\x32\x18.meridian.v1.ErrorReport\"l\n\x0b\x45rrorReport\x12\x10\n\x08sqlstate\x18\x01 \x01(\t\x12\x0f\n\x07message\x18\x02 \x01(\t\x12\x13\n\x06\x64\x65tail\x18\x03 \x01(\tH\x00\x88\x01\x01\x12\x11\n\x04hint\x18\x04 \x01(\tH\x01\x88\x01\x01\x42\t\n\x07_detailB\x07\n\x05_hint2\xd8\x01\n\x08\x44\x61tabase\x12@\n\x05Query\x12\x19.meridian.v1.QueryRequest\x1a\x1a.meridian.v1.QueryResponse0\x01\x12G\n\x08\x44\x65scribe\x12\x1c.meridian.v1.DescribeRequest\x1a\x1d.meridian.v1.DescribeResponse\x12\x41\n\x06Ingest\x12\x1a.meridian.v1.IngestRequest\x1a\x1b.meridian.v1.IngestResponseb\x06proto3')
 
 _globals = globals()
 _builder.BuildMessageAndEnumDescriptors(DESCRIPTOR, _globals)
@@ -22,23 +22,23 @@ _builder.BuildTopDescriptorsAndMessages(DESCRIPTOR, 'meridian.v1.database_pb2', 
 if _descriptor._USE_C_DESCRIPTORS == False:
   DESCRIPTOR._options = None
   _globals['_QUERYREQUEST']._serialized_start=43
-  _globals['_QUERYREQUEST']._serialized_end=90
-  _globals['_QUERYRESPONSE']._serialized_start=92
-  _globals['_QUERYRESPONSE']._serialized_end=152
-  _globals['_DESCRIBEREQUEST']._serialized_start=154
-  _globals['_DESCRIBEREQUEST']._serialized_end=184
-  _globals['_DESCRIBERESPONSE']._serialized_start=186
-  _globals['_DESCRIBERESPONSE']._serialized_end=241
-  _globals['_INGESTREQUEST']._serialized_start=243
-  _globals['_INGESTREQUEST']._serialized_end=344
-  _globals['_BATCHID']._serialized_start=346
-  _globals['_BATCHID']._serialized_end=391
-  _globals['_INGESTRESPONSE']._serialized_start=393
-  _globals['_INGESTRESPONSE']._serialized_end=494
-  _globals['_ROWERROR']._serialized_start=496
-  _globals['_ROWERROR']._serialized_end=560
-  _globals['_ERRORREPORT']._serialized_start=562
-  _globals['_ERRORREPORT']._serialized_end=670
-  _globals['_DATABASE']._serialized_start=673
-  _globals['_DATABASE']._serialized_end=889
+  _globals['_QUERYREQUEST']._serialized_end=112
+  _globals['_QUERYRESPONSE']._serialized_start=114
+  _globals['_QUERYRESPONSE']._serialized_end=174
+  _globals['_DESCRIBEREQUEST']._serialized_start=176
+  _globals['_DESCRIBEREQUEST']._serialized_end=206
+  _globals['_DESCRIBERESPONSE']._serialized_start=208
+  _globals['_DESCRIBERESPONSE']._serialized_end=263
+  _globals['_INGESTREQUEST']._serialized_start=265
+  _globals['_INGESTREQUEST']._serialized_end=366
+  _globals['_BATCHID']._serialized_start=368
+  _globals['_BATCHID']._serialized_end=413
+  _globals['_INGESTRESPONSE']._serialized_start=415
+  _globals['_INGESTRESPONSE']._serialized_end=516
+  _globals['_ROWERROR']._serialized_start=518
+  _globals['_ROWERROR']._serialized_end=582
+  _globals['_ERRORREPORT']._serialized_start=584
+  _globals['_ERRORREPORT']._serialized_end=692
+  _globals['_DATABASE']._serialized_start=695
+  _globals['_DATABASE']._serialized_end=911
 # @@protoc_insertion_point(module_scope)

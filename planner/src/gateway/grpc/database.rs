@@ -6,7 +6,7 @@ use futures::stream::BoxStream;
 use meridian_client::v1::database_server::Database;
 use meridian_client::v1::{
     DescribeRequest, DescribeResponse, IngestRequest, IngestResponse, QueryRequest, QueryResponse, RowError,
-    encode_batch, query_response,
+    encode_batch, pack_runs, query_response,
 };
 use tonic::{Request, Response, Status};
 
@@ -38,9 +38,9 @@ impl Database for Service {
 
 fn query(request: Request<QueryRequest>) -> Pending<BoxStream<'static, Result<QueryResponse, Status>>> {
     Box::pin(async move {
-        let (caller, QueryRequest { sql, parameters }) = open(request)?;
+        let (caller, QueryRequest { sql, parameters, accepts_runs }) = open(request)?;
         let parts = caller.stream(Script { sql, parameters: decode_stream(parameters)? });
-        Ok(Response::new(parts.map(|part| Ok(encode_part(part?)?)).boxed()))
+        Ok(Response::new(parts.map(move |part| Ok(encode_part(part?, accepts_runs)?)).boxed()))
     })
 }
 
@@ -85,8 +85,9 @@ async fn apply(call: &mut Call, request: IngestRequest) -> Result<IngestResponse
     Ok(response)
 }
 
-fn encode_part(part: Part) -> Result<QueryResponse, SqlError> {
+fn encode_part(part: Part, accepts_runs: bool) -> Result<QueryResponse, SqlError> {
     let part = match part {
+        Part::Rows(batch) if accepts_runs => query_response::Part::Rows(encode_batch(&pack_runs(&batch)?)?),
         Part::Rows(batch) => query_response::Part::Rows(encode_batch(&batch)?),
         Part::RowCount(count) => query_response::Part::RowCount(count),
     };

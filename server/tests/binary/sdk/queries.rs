@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use futures::TryStreamExt;
 use meridian_client::arrow::datatypes::DataType;
+use meridian_client::v1::{encode_batch, pack_runs};
 
 use super::{numbers, start, texts, wait_for};
 
@@ -71,4 +72,16 @@ async fn a_query_ends_when_it_is_dropped_canceled_or_late() {
     sql.run("ALTER ROLE meridian SET statement_timeout = '200ms'").await;
     assert_eq!(client.execute(&silent, &[]).await.unwrap_err().message, "canceling statement due to statement timeout");
     assert_eq!(tokio::task::spawn_blocking(move || node.stop()).await.unwrap(), Some(0));
+}
+
+#[tokio::test]
+async fn repeated_texts_travel_once_and_arrive_as_plain_columns() {
+    let (_node, sql, client) = start().await;
+    // The third column has the bytes of one run, but not its widths.
+    let query = "SELECT repeat('ü', n / 300), CASE n WHEN 700 THEN 'b' ELSE 'a' END, \
+        CASE n WHEN 500 THEN '' WHEN 501 THEN 'aa' ELSE 'a' END, n::text FROM generate_series(1, 1000) n ORDER BY n + 0";
+    assert_eq!(texts(client.query(query, &[]).await).await, sql.rows(query).await);
+    let batch = client.query(query, &[]).await.unwrap().into_batch().await.unwrap();
+    assert_eq!(&batch.schema(), client.prepare(query).await.unwrap().columns());
+    assert!(encode_batch(&pack_runs(&batch).unwrap()).unwrap().len() < encode_batch(&batch).unwrap().len() / 2);
 }
