@@ -47,11 +47,11 @@ pub use deletion::DeletedRows;
 pub use disk::{Disk, DiskError, DiskFile, GlommioDisk, SimulatedDisk};
 pub use error::EngineError;
 pub use leaf::{BucketSearch, GroupMemory, GroupStates, SeriesPredicate, SeriesSearch, SeriesTest, Want};
-pub use replica::{Answer, Decide, Decision, Question, Resolve, Verdict, Write, WriteMode};
+pub use replica::{Answer, Decide, Decision, Question, Resolve, Undo, Verdict, Write, WriteMode};
 pub use scan::{Bound, Buckets, Ends, Grid, Measure, Scan, ScanStatistics, Series, SortColumn, SortKey, Top, Value};
 pub use settled::Settled;
 pub use shard::{
-    AppendedWrite, ChunkCopy, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome, CompressionOrder, CopySource,
+    AppendedWrite, ChunkCopy, ChunkSizes, ChunkSpec, CompactionLimits, CompressOutcome, CompressionOrder, CopyPart,
     DecompressOutcome, OpenStage, OrderBy, RecoveryReport, ScanMemory, ScanStream, Shard, ShardOptions, ShardStatus,
     SortedScan, SortedStream, Unread, Written,
 };

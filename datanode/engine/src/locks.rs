@@ -129,8 +129,23 @@ impl LockTable {
         self.holders.iter().map(|(transaction, holder)| (*transaction, holder.since)).collect()
     }
 
+    /// Whether the transaction holds a lock in the chunk.
+    pub fn holds(&self, chunk: ChunkId, transaction: TransactionId) -> bool {
+        self.chunks.get(&chunk).is_some_and(|locks| locks.contains_key(&transaction))
+    }
+
+    /// Drops all locks of a chunk.
+    pub fn forget_chunk(&mut self, chunk: ChunkId) {
+        self.chunks.remove(&chunk);
+        self.presumed.retain(|(presumed, _)| *presumed != chunk);
+    }
+
     pub fn presume(&mut self, open: HashSet<(ChunkId, TransactionId)>) {
-        self.presumed = open;
+        self.presumed.extend(open);
+    }
+
+    pub fn presumed(&self) -> &HashSet<(ChunkId, TransactionId)> {
+        &self.presumed
     }
 
     /// Drops the presumed locks whose stages are not in `open`. Returns whether there were any.

@@ -33,7 +33,7 @@ use crate::record::{Body, Local, LogRecord, SpecBody};
 pub use self::invalidations::{Invalidation, Invalidations};
 pub use self::messages::{Append, Effect, Message, Outgoing, Progress};
 pub use self::peers::ReplicaLimits;
-pub use self::requests::{Answer, Decide, Decision, Question, Resolve, Step, Write, WriteAnswer, WriteMode};
+pub use self::requests::{Answer, Decide, Decision, Question, Resolve, Step, Undo, Write, WriteAnswer, WriteMode};
 pub use self::role::Role;
 pub use self::state::{ANY_TIME, CompressionWish, Ended, Piece, ReplicaState, Stage, Verdict};
 
@@ -53,6 +53,8 @@ pub struct Replica {
     max_read: Ts,
     /// Whether the chunk is being dropped, so that nothing is written or committed any more (R14).
     is_retired: bool,
+    /// Whether a backup has acknowledged records that this log lacks. Such a replica never leads again.
+    is_outdated: bool,
     /// LSN at which a replayed log went on after a gap, until a cut voids that record.
     gap: Option<Lsn>,
     effects: Vec<Effect>,
@@ -74,6 +76,7 @@ impl Replica {
             peers: Peers::default(),
             max_read: Ts(0),
             is_retired: false,
+            is_outdated: false,
             gap: None,
             effects: Vec::new(),
         }
@@ -157,6 +160,9 @@ impl Replica {
     }
 
     fn check_appointment(&self, set: &ReplicaSet, spec: &SpecBody) -> Result<(), Refusal> {
+        if self.is_outdated {
+            return Err(self.not_primary());
+        }
         // R3: a peer may hold records of this epoch that the log here has lost. Their positions must not be reused.
         if set.epoch == self.set.epoch && !set.is_alone() && !is_planted(Bug::EpochReused) {
             return Err(self.not_primary());
@@ -331,12 +337,17 @@ impl Replica {
         if lsn <= self.acknowledged() { Step::Done(answer) } else { Step::Wait { lsn, answer } }
     }
 
-    fn logged_schema_version(&self) -> SchemaVersion {
-        let version = |record: &LogRecord| match &record.body {
-            Body::Spec(spec) => Some(spec.schema.version),
+    /// The newest description among the pending records.
+    #[must_use]
+    pub fn pending_spec(&self) -> Option<&SpecBody> {
+        self.log.pending().rev().find_map(|record| match &record.body {
+            Body::Spec(spec) => Some(spec.as_ref()),
             _ => None,
-        };
-        self.log.pending().rev().find_map(version).unwrap_or(self.state.schema_version)
+        })
+    }
+
+    fn logged_schema_version(&self) -> SchemaVersion {
+        self.pending_spec().map_or(self.state.schema_version, |spec| spec.schema.version)
     }
 
     fn change_role(&mut self, event: Event) {

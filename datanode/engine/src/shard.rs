@@ -30,6 +30,8 @@ mod drive;
 mod residence;
 mod write;
 
+mod verify;
+
 mod copy;
 mod flush;
 mod merge;
@@ -57,7 +59,7 @@ use futures::FutureExt;
 use futures::channel::oneshot;
 use futures::future::LocalBoxFuture;
 use glommio::Latency;
-use meridian_proto::{CatalogVersion, ChunkId, CommandId, Epoch, Lsn, Refusal, TransactionId, Ts};
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
 
 use self::budget::ScanBudget;
 use self::chunk::Chunk;
@@ -77,14 +79,14 @@ use crate::error::EngineError;
 use crate::leaf::{LEAF_CACHE_BYTES_MAX, LeafCache, Want};
 use crate::pace::PREEMPT_TIMER;
 use crate::pace::executor::{Queue, Task};
-use crate::replica::{Answer, Decide, Decision, Question, Resolve, Role};
+use crate::replica::{Answer, Decide, Decision, Question, Resolve, Role, Undo};
 use crate::scan::Scan;
 use crate::wal::Wal;
 
 pub use self::arbitrary::{log_arbitrary, manifest_arbitrary};
 pub use self::budget::ScanMemory;
 pub use self::compress::{ChunkSizes, CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy};
-pub use self::copy::{ChunkCopy, CopySource};
+pub use self::copy::{ChunkCopy, CopyPart};
 pub use self::ends::OpenStage;
 pub use self::options::{ChunkSpec, RecoveryReport, ShardOptions, ShardStatus, Written};
 pub use self::pick::CompactionLimits;
@@ -213,17 +215,11 @@ impl<D: Disk> Shard<D> {
     }
 
     /// Discards what the transaction has staged in the chunk from command `from` on.
-    pub async fn undo(
-        &self,
-        chunk: ChunkId,
-        epoch: Epoch,
-        transaction: TransactionId,
-        from: CommandId,
-    ) -> Result<(), Refusal> {
-        let held = self.inner().chunk(chunk)?;
+    pub async fn undo(&self, undo: Undo) -> Result<(), Refusal> {
+        let held = self.inner().chunk(undo.chunk)?;
         // The record cannot be applied during a flush, and would hold back all records behind it.
         let _flushing = held.flushing.lock().await;
-        self.inner().step(chunk, |state| state.replica.undo(epoch, transaction, from)).await
+        self.inner().step(undo.chunk, |state| state.replica.undo(&undo)).await
     }
 
     /// Refuses with a conflict when another transaction has deleted one of the rows since the snapshot, or is about to
@@ -295,7 +291,10 @@ impl<D: Disk> Shard<D> {
         let chunk = inner.chunk(scan.chunk)?;
         {
             let state = chunk.state.borrow();
-            state.replica.check(scan.epoch)?;
+            // A read that has begun needs only acknowledged records, which stay whoever leads a later epoch.
+            if state.replica.epoch() <= scan.epoch {
+                state.replica.check(scan.epoch)?;
+            }
             state.check_history(scan.snapshot, inner.rewrites.horizon.get())?;
         }
         Ok(chunk)
@@ -365,6 +364,7 @@ impl<D: Disk> Shard<D> {
         let inner = Rc::clone(self.inner());
         inner.life.enter(ShardLife::Closing);
         inner.commits.filled.raise();
+        inner.outbox.ticks_wanted.raise();
         inner.flushes.wanted.raise();
         inner.commits.ready_wanted.raise();
         inner.rewrites.due.raise();
@@ -372,7 +372,7 @@ impl<D: Disk> Shard<D> {
         let tasks = std::mem::take(&mut *self.0.tasks.borrow_mut());
         // Records that wait for other replicas will not be acknowledged here any more, and a job may wait for one.
         let unknown = Refusal::OutcomeUnknown("the shard is closing".to_owned());
-        for chunk in inner.outbox.leading.take().into_iter().flat_map(|id| inner.chunk(id)) {
+        for chunk in inner.outbox.ticking.take().into_iter().flat_map(|id| inner.chunk(id)) {
             chunk.state.borrow_mut().pending.refuse_after(Lsn(0), &unknown);
         }
         for task in jobs.into_values().chain(tasks) {
@@ -384,6 +384,12 @@ impl<D: Disk> Shard<D> {
     /// Resolves when the shard cannot continue, for example after a failed sync. The owner ends the process.
     pub async fn failed(&self) -> Rc<EngineError> {
         self.inner().life.failed().await
+    }
+
+    /// Whether a full disk makes the shard refuse rows.
+    #[must_use]
+    pub fn is_read_only(&self) -> bool {
+        self.inner().is_read_only()
     }
 
     /// All chunks on this shard, including those for which this process has no epoch yet.

@@ -525,6 +525,24 @@ mod progress {
     }
 
     #[test]
+    fn a_distant_follower_joins_under_steady_writes() {
+        check(&[P], &[], async |cluster, g, h| {
+            cluster.network.set(P, N, Slow(8));
+            cluster.move_chunk(X, &[P, N]);
+            let write = async |gateway: &Rc<Gateway>| {
+                for _ in 0..60 {
+                    if cluster.set_of(X).in_sync.contains(&N) {
+                        return true;
+                    }
+                    gateway.execute(X, Insert).await;
+                }
+                false
+            };
+            assert_eq!(join!(write(g), write(h), write(g), write(h)), (true, true, true, true));
+        });
+    }
+
+    #[test]
     fn a_slow_backup_is_removed_only_if_it_can_be_spared() {
         for in_sync_min in [1, 2] {
             check_with(&ReplicaSet { in_sync_min, ..replicas(&[P, B]) }, &[], async |cluster, g, _| {

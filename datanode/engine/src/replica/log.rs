@@ -61,6 +61,10 @@ impl Log {
         self.confirmed
     }
 
+    pub fn retained_bytes(&self) -> usize {
+        self.retained_bytes
+    }
+
     /// Whether all records after this LSN are in memory.
     pub fn reaches_back_to(&self, lsn: Lsn) -> bool {
         self.base.lsn <= lsn

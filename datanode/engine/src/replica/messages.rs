@@ -12,6 +12,8 @@ pub enum Message {
     Progress(Progress),
     /// A node's answer to an append for a chunk of which it has no copy.
     Missing(Epoch),
+    /// A replica's answer to a primary that lacks acknowledged records, because it runs on an old copy of its disk.
+    Ahead(Epoch),
 }
 
 /// Records from the primary. Without records it asks for a [`Progress`].
@@ -64,15 +66,18 @@ pub enum Outgoing {
         to: NodeId,
         epoch: Epoch,
     },
+    /// A request to the meta group to take this replica out of the in-sync set: it lacks acknowledged records.
+    Outdated,
 }
 
 impl Message {
     #[must_use]
     pub fn epoch(&self) -> Epoch {
         match self {
-            Self::Append(Append { epoch, .. }) | Self::Progress(Progress { epoch, .. }) | Self::Missing(epoch) => {
-                *epoch
-            }
+            Self::Append(Append { epoch, .. })
+            | Self::Progress(Progress { epoch, .. })
+            | Self::Missing(epoch)
+            | Self::Ahead(epoch) => *epoch,
         }
     }
 }

@@ -25,7 +25,13 @@ pub struct ReplicaLimits {
 impl Default for ReplicaLimits {
     /// With ten ticks a second, a backup is lost after 2 s, as a node is by its heartbeats.
     fn default() -> Self {
-        Self { lost_ticks: 20, slow_ticks: 50, join_ticks: 10, retained_bytes_max: 8 << 20, message_bytes_max: 1 << 20 }
+        Self {
+            lost_ticks: 20,
+            slow_ticks: 50,
+            join_ticks: 10,
+            retained_bytes_max: 64 << 20,
+            message_bytes_max: 1 << 20,
+        }
     }
 }
 
@@ -40,6 +46,10 @@ pub struct Peers {
     pub proposal: Option<Proposal>,
     /// Ticks since the epoch began.
     pub age_ticks: u32,
+    /// Last LSN that the in-sync set held at the previous tick.
+    pub held_at_tick: Lsn,
+    /// Followers that are waited for until the next tick, so that they can catch up.
+    pub closing_in: Vec<NodeId>,
 }
 
 #[derive(Default)]
@@ -61,8 +71,18 @@ impl Peers {
     pub fn held(&self, set: &ReplicaSet, own: Lsn) -> Option<Lsn> {
         // R7: a proposal may be granted already, so the old and the new set must both hold the record.
         let proposed = self.proposal.iter().filter(|_| !is_planted(Bug::JoinerIgnored)).flat_map(|of| &of.in_sync);
-        let awaited = set.in_sync.iter().chain(proposed).filter_map(|node| self.all.get(node));
+        let closing_in = self.closing_in.iter().filter(|_| self.proposal.is_none());
+        let awaited = set.in_sync.iter().chain(proposed).chain(closing_in).filter_map(|node| self.all.get(node));
         Some(awaited.map(|peer| peer.durable).fold(own, Lsn::min)).filter(|held| *held >= self.first)
+    }
+
+    /// Picks the wanted followers that are less than a tick behind. Under steady writes a follower that is not waited
+    /// for never holds everything acknowledged, and could never join (R7).
+    pub fn pick_closing_in(&mut self, set: &ReplicaSet, confirmed: Lsn, limits: &ReplicaLimits) {
+        let mark = std::mem::replace(&mut self.held_at_tick, confirmed).max(self.first);
+        let is_close = |node: &NodeId| self.all.get(node).is_some_and(|peer| peer.durable >= mark);
+        let may_join = |node: &NodeId| set.wanted.contains(node) && self.age_ticks >= limits.join_ticks;
+        self.closing_in = set.followers.iter().copied().filter(may_join).filter(is_close).collect();
     }
 
     /// The last LSN that no peer needs any more.

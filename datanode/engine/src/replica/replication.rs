@@ -5,6 +5,7 @@ use meridian_proto::{Epoch, Lsn, NodeId};
 
 use super::Replica;
 use super::messages::{Append, Effect, Message, Outgoing, Progress};
+use super::peers::{Peer, Peers};
 use super::planted::{Bug, is_planted};
 use super::role::{Event, Role};
 use crate::record::{Local, LogRecord};
@@ -19,6 +20,7 @@ impl Replica {
             (Message::Append(append), false) if from == self.set.primary => self.on_append(append),
             (Message::Progress(progress), true) => self.on_progress(from, progress),
             (Message::Missing(_), true) => self.request_copy(from),
+            (Message::Ahead(_), true) if self.set.in_sync.contains(&from) => self.resign_as_outdated(),
             _ => {}
         }
     }
@@ -28,10 +30,15 @@ impl Replica {
         if let Some(proposal) = self.peers.proposal.clone() {
             self.effects.push(Effect::Send(Outgoing::Proposal(proposal)));
         }
+        if self.is_outdated && self.set.in_sync.contains(&self.node) {
+            self.effects.push(Effect::Send(Outgoing::Outdated));
+        }
         if !self.role.leads() {
             return;
         }
         self.peers.age_ticks = self.peers.age_ticks.saturating_add(1);
+        self.peers.pick_closing_in(&self.set, self.log.confirmed(), &self.limits);
+        self.confirm_held();
         let (appended, confirmed) = (self.appended(), self.log.confirmed());
         let mut behind = Vec::new();
         for (node, peer) in &mut self.peers.all {
@@ -47,7 +54,34 @@ impl Replica {
         self.propose_if_due();
     }
 
-    /// Whether the replica needs ticks.
+    /// Whether a tick has anything to do before the next record is appended.
+    #[must_use]
+    pub fn needs_ticks(&self) -> bool {
+        let is_behind = |peer: &Peer| peer.durable.min(peer.acknowledged) < self.appended();
+        let is_busy = !self.set.followers.is_empty() || self.peers.all.values().any(is_behind);
+        self.is_outdated || self.peers.proposal.is_some() || (self.role.leads() && is_busy)
+    }
+
+    /// Size of the acknowledged records that are kept for followers.
+    #[must_use]
+    pub fn retained_bytes(&self) -> usize {
+        self.log.retained_bytes()
+    }
+
+    /// Forgets the records that are kept for followers. A follower that needs them gets a copy.
+    pub fn forget_retained(&mut self) {
+        self.log.trim(self.acknowledged(), 0);
+    }
+
+    /// Whether the log can continue a copy that ends at `upto`, with half of the budget left for further writes.
+    #[must_use]
+    pub fn can_continue(&self, upto: Lsn) -> bool {
+        let tail = self.log.after(upto).take_while(|record| record.lsn <= self.acknowledged());
+        self.log.reaches_back_to(upto)
+            && tail.map(LogRecord::bytes).sum::<usize>() <= self.limits.retained_bytes_max / 2
+    }
+
+    /// Whether this primary has backups or followers.
     #[must_use]
     pub fn has_peers(&self) -> bool {
         !self.peers.all.is_empty()
@@ -62,6 +96,10 @@ impl Replica {
 
     fn on_append(&mut self, append: Append) {
         if self.role == Role::Aligning {
+            if self.is_ahead_of(&append.epoch_ends) {
+                let message = Message::Ahead(self.set.epoch);
+                return self.effects.push(Effect::Send(Outgoing::Message { to: self.set.primary, message }));
+            }
             self.align(&append.epoch_ends);
         }
         self.log.confirm(append.acknowledged);
@@ -75,6 +113,18 @@ impl Replica {
         if self.appended() == before {
             self.report((append.previous > before).then_some(before));
         }
+    }
+
+    /// Whether acknowledged records lie beyond the end of the log with which the primary took office.
+    fn is_ahead_of(&self, epoch_ends: &[LogPosition]) -> bool {
+        let sure = self.log.confirmed().min(self.appended());
+        self.log.end().epoch < self.set.epoch && epoch_ends.iter().all(|end| end.lsn < sure)
+    }
+
+    fn resign_as_outdated(&mut self) {
+        self.refuse_waiting("the primary lacks acknowledged records");
+        self.change_role(Event::PositionsLost);
+        (self.is_outdated, self.peers) = (true, Peers::default());
     }
 
     /// Cuts the log at the last position that it shares with the primary's (R8).

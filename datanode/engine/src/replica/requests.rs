@@ -80,6 +80,17 @@ pub struct Resolve {
     pub commit: Option<Ts>,
 }
 
+/// Discards everything that a transaction has staged from a command on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Undo {
+    pub chunk: ChunkId,
+    pub epoch: Epoch,
+    pub transaction: TransactionId,
+    pub from: CommandId,
+    /// Number of pieces that were sent to the chunk before this request.
+    pub pieces: u32,
+}
+
 /// Asks for the outcome of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Question {

@@ -25,7 +25,7 @@ pub enum Event {
     EpochAcknowledged,
     AlignedInSync,
     AlignedBehind,
-    /// The disk refused records whose positions must not be used again in this epoch.
+    /// The disk refused or lost records whose positions must not be used again in this epoch.
     PositionsLost,
 }
 

@@ -1,11 +1,11 @@
 //! The primary's answers to writers, coordinators and readers. Each looks at the acknowledged state and at the pending
 //! records; an answer that depends on a pending record waits for it.
 
-use meridian_proto::{ChunkId, CommandId, Epoch, Lsn, Refusal, TransactionId, Ts};
+use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
 
 use super::Replica;
 use super::planted::{Bug, is_planted};
-use super::requests::{Answer, Decide, Decision, Question, Resolve, Step, Write, WriteAnswer, WriteMode};
+use super::requests::{Answer, Decide, Decision, Question, Resolve, Step, Undo, Write, WriteAnswer, WriteMode};
 use super::state::deletion_of;
 use crate::deletion::{DeletedRows, Deletion};
 use crate::order::RowOrder;
@@ -157,9 +157,12 @@ impl Replica {
     }
 
     /// Discards everything that the transaction staged from this command on.
-    pub fn undo(&mut self, epoch: Epoch, transaction: TransactionId, from: CommandId) -> Result<Step<()>, Refusal> {
+    pub fn undo(&mut self, undo: &Undo) -> Result<Step<()>, Refusal> {
+        let Undo { epoch, transaction, from, pieces, .. } = *undo;
         self.check(epoch)?;
         match self.phase(transaction) {
+            // R10: later pieces are sent only after the original was answered. A late duplicate must spare them.
+            Phase::Staged { .. } if self.last_piece(transaction) >= Some(pieces) => Ok(Step::Done(())),
             Phase::Staged { .. } => Ok(Step::Wait { lsn: self.append(Body::Undo { transaction, from }), answer: () }),
             Phase::Unknown => Ok(Step::Done(())),
             Phase::Ended { .. } | Phase::Settled => {
@@ -241,6 +244,12 @@ impl Replica {
         let staged = || Some((Lsn(0), self.state.stages.get(&id)?.pieces.get(&number)?.row_count));
         let ended = || Some((Lsn(0), self.state.ended.get(&id)?.pieces.iter().find(|piece| piece.0 == number)?.1));
         pending.map(|(lsn, rows)| (lsn, rows.added.count)).or_else(staged).or_else(ended)
+    }
+
+    /// The greatest number among the pieces of a stage.
+    fn last_piece(&self, id: TransactionId) -> Option<u32> {
+        let staged = self.state.stages.get(&id).and_then(|stage| stage.pieces.keys().next_back().copied());
+        self.log.pending_of(id).filter_map(rows_of).map(|(_, rows)| rows.piece).chain(staged).max()
     }
 
     /// The row count of each piece of the transaction that is in the log.

@@ -434,6 +434,24 @@ impl<F: DiskFile> SegmentReader<F> {
         Ok(Some((terms.map_err(|flaw| self.damage(place, flaw.0))?, stored.bytes_read)))
     }
 
+    /// Verifies the checksums of a row group's pages that are not cached. Returns the number of bytes read.
+    pub async fn verify_row_group(&self, row_group: usize) -> Result<u64, EngineError> {
+        let (group, columns) = (&self.footer.get().row_groups[row_group], self.footer.columns());
+        let of_column =
+            |at: usize| PagePlace::of_page(&group.pages[at], What::Column { row_group, column: columns[at].0 });
+        let mut pages: Vec<PagePlace> = (0..columns.len()).map(of_column).collect();
+        let commits = group.commits.as_ref().and_then(|commits| commits.page.as_ref());
+        pages.extend(commits.map(|page| PagePlace::of_page(page, What::Commits { row_group })));
+        if let Some(pieces) = self.footer.pieces(row_group) {
+            pages.push(PagePlace::of_bundle(&pieces.directory, What::Pieces { row_group }));
+            for statistics in pieces.columns.iter() {
+                let column = columns[usize::from(statistics.position.to_native())].0;
+                pages.push(PagePlace::of_bundle(&statistics.place, What::PieceColumn { row_group, column }));
+            }
+        }
+        Ok(self.load(pages, false).await?.bytes_read)
+    }
+
     /// Position of each column in the file; `None` for a column that was added later.
     fn positions(&self, columns: &[Column]) -> Result<Vec<Option<usize>>, EngineError> {
         let position = |column: &Column| {

@@ -23,6 +23,7 @@ use super::options::ShardOptions;
 use super::pending::{LogPins, Pending};
 use crate::deletion::Deletion;
 use crate::disk::Disk;
+use crate::error::EngineError;
 use crate::layout;
 use crate::manifest::{CompressionV2, ManifestV3};
 use crate::memtable::{Frozen, Memtable, Reading};
@@ -47,6 +48,19 @@ pub struct Chunk<D: Disk> {
     /// Earliest retry of a failed rewrite.
     pub rewrite_after: Cell<Option<Instant>>,
     pub leftovers: Rc<Leftovers>,
+    pub health: Cell<Health>,
+    /// Time of the last step of a copy from this replica.
+    pub copied_at: Cell<Option<Instant>>,
+}
+
+/// The state of a replica's files.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Health {
+    Sound,
+    /// A read has met damage, perhaps in this chunk.
+    Doubted,
+    /// Another replica is better. This one is removed as soon as it has left the in-sync set.
+    Condemned,
 }
 
 pub struct ChunkState<D: Disk> {
@@ -103,6 +117,8 @@ impl<D: Disk> Chunk<D> {
             flushing: Mutex::new(()),
             rewrite_after: Cell::new(None),
             leftovers: Leftovers::new(id, due),
+            health: Cell::new(Health::Sound),
+            copied_at: Cell::new(None),
         })
     }
 
@@ -124,11 +140,30 @@ impl<D: Disk> Chunk<D> {
         self.life.set(self.life.get().after(event));
     }
 
-    /// Explains a failed read: files that were deleted with their table are no damage.
+    /// Refuses a file that a scan has opened after the replica was given up. A copy may have brought other rows under
+    /// the same name.
+    pub fn check_not_replaced(&self) -> Result<(), EngineError> {
+        if self.is_removed() && !self.state.borrow().replica.role().leads() {
+            return Err(EngineError::Interrupted("the chunk has moved to another node"));
+        }
+        Ok(())
+    }
+
+    pub fn doubt(&self) {
+        if self.health.get() == Health::Sound {
+            self.health.set(Health::Doubted);
+        }
+    }
+
+    /// Explains a failed read, and notes damage. Files that were deleted with their chunk are no damage.
     pub fn explain(&self, refusal: Refusal) -> Refusal {
         match refusal {
             Refusal::Corruption(_) if self.is_leaving() => {
-                Refusal::Conflict("the table was dropped while it was read".to_owned())
+                Refusal::Conflict("the chunk was dropped or moved while it was read".to_owned())
+            }
+            Refusal::Corruption(_) => {
+                self.doubt();
+                refusal
             }
             refusal => refusal,
         }

@@ -152,6 +152,9 @@ impl<D: Disk> Inner<D> {
             Ok(_) => chunk.rewrite_after.set(None),
             Err(error) => {
                 chunk.rewrite_after.set(Some(executor::now() + RETRY_AFTER));
+                if matches!(error, EngineError::Corruption { .. }) {
+                    chunk.doubt();
+                }
                 if !matches!(error, EngineError::Interrupted(_)) {
                     self.note_background(error, what);
                 }

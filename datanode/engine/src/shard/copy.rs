@@ -1,78 +1,144 @@
-//! Copies of a chunk for followers (R9): a manifest with the segments that it names. The log brings the rest.
+//! Copies of a chunk for followers (R9): segments, then the manifest that names them. The log brings the rest.
+//!
+//! A copy goes in rounds. Each round flushes the chunk and sends the segments that are new. The last round is the one
+//! after which the primary still has the log's tail in memory.
 
-use std::path::Path;
+use std::collections::BTreeSet;
 use std::rc::Rc;
 
 use bytes::Bytes;
+use futures::{Stream, StreamExt};
 use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId};
 
 use super::chunk::{Chunk, ChunkState};
 use super::live_segment::LiveSegment;
 use super::options::ChunkSpec;
 use super::{Inner, Shard};
-use crate::disk::{AlignedBuffer, Disk, DiskFile};
+use crate::disk::{AlignedBuffer, BLOCK_BYTES, Disk, DiskFile};
 use crate::error::EngineError;
 use crate::manifest::{self, ManifestV3, SegmentV2};
+use crate::pace::executor;
 use crate::record::Local;
-use crate::segment::{SegmentExpectation, SegmentReader};
 use crate::{layout, stored};
 
 /// Bytes of a segment that are copied at once; a multiple of the disk's block.
-const PART_BYTES: usize = 1 << 20;
+const PART_BYTES: u64 = 256 << 10;
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum CopyPart {
+    /// The next bytes of a segment's file.
+    Segment { segment: SegmentId, contents: Bytes, is_last: bool },
+    /// The last part.
+    Manifest(Bytes),
+}
+
+/// The source of a copy.
+pub struct ChunkCopy<D: Disk> {
+    shard: Shard<D>,
+    chunk: Rc<Chunk<D>>,
+    epoch: Epoch,
+    round: Round<D>,
+    sent: BTreeSet<SegmentId>,
+    /// Position within the segment that is being sent.
+    position: u64,
+    bytes_done: u64,
+}
 
 /// A chunk as of one acknowledged position. Its files stay while this lives, whatever is compacted meanwhile.
-pub struct ChunkCopy<D: Disk> {
-    /// The description that [`Shard::receive_chunk`] takes.
-    pub manifest: Bytes,
-    disk: D,
-    chunk: Rc<Chunk<D>>,
+struct Round<D: Disk> {
+    manifest: ManifestV3,
     _segments: Vec<Rc<LiveSegment<D::File>>>,
 }
 
-/// The files of a copy, as its receiver reaches them.
-#[expect(async_fn_in_trait, reason = "a shard's futures stay on its thread and need not be Send")]
-pub trait CopySource {
-    async fn read(&self, segment: SegmentId, position: u64, length: usize) -> Result<Bytes, Refusal>;
-}
+impl<D: Disk> ChunkCopy<D> {
+    /// The last LSN that the copy covers so far.
+    #[must_use]
+    pub fn upto(&self) -> Lsn {
+        Lsn(self.round.manifest.state.lsn)
+    }
 
-impl<D: Disk> CopySource for ChunkCopy<D> {
-    async fn read(&self, segment: SegmentId, position: u64, length: usize) -> Result<Bytes, Refusal> {
-        let file = self.disk.open(&layout::segment_path(&self.chunk.directory, segment)).await?;
-        Ok(Bytes::copy_from_slice(&file.read_at(position, length.min(PART_BYTES)).await?))
+    /// Bytes that were sent, and all bytes of the rounds so far.
+    #[must_use]
+    pub fn progress(&self) -> (u64, u64) {
+        let left = self.unsent().map(|segment| segment.file_bytes).sum::<u64>() - self.position;
+        (self.bytes_done, self.bytes_done + left)
+    }
+
+    pub async fn next_part(&mut self) -> Result<CopyPart, Refusal> {
+        loop {
+            self.chunk.state.borrow().replica.check(self.epoch)?;
+            self.chunk.copied_at.set(Some(executor::now()));
+            let next = self.unsent().next().map(|segment| (segment.id(), segment.file_bytes));
+            if let Some((segment, file_bytes)) = next {
+                return self.read_part(segment, file_bytes).await.map_err(|error| self.chunk.explain(error.into()));
+            }
+            if self.chunk.state.borrow().replica.can_continue(self.upto()) {
+                self.round.manifest.epoch = self.epoch.0;
+                return Ok(CopyPart::Manifest(Bytes::copy_from_slice(&stored::to_bytes(&self.round.manifest))));
+            }
+            self.round = self.shard.start_round(&self.chunk).await?;
+        }
+    }
+
+    fn unsent(&self) -> impl Iterator<Item = &SegmentV2> {
+        self.round.manifest.segments.iter().filter(|segment| !self.sent.contains(&segment.id()))
+    }
+
+    async fn read_part(&mut self, segment: SegmentId, file_bytes: u64) -> Result<CopyPart, EngineError> {
+        let file = self.shard.inner().disk.open(&layout::segment_path(&self.chunk.directory, segment)).await?;
+        let length = PART_BYTES.min(file_bytes - self.position);
+        let contents = Bytes::copy_from_slice(&file.read_at(self.position, length as usize).await?);
+        if contents.len() as u64 != length {
+            return Err(EngineError::corruption(file.path(), self.position, "the file is cut off"));
+        }
+        self.position += length;
+        self.bytes_done += length;
+        let is_last = self.position == file_bytes;
+        if is_last {
+            self.sent.insert(segment);
+            self.position = 0;
+        }
+        Ok(CopyPart::Segment { segment, contents, is_last })
     }
 }
 
 impl<D: Disk> Shard<D> {
-    /// Flushes a chunk that this shard leads, and offers the result.
+    /// Begins a copy of a chunk that this shard leads.
     pub async fn copy_chunk(&self, id: ChunkId, epoch: Epoch) -> Result<ChunkCopy<D>, Refusal> {
-        let inner = self.inner();
-        inner.check_alive()?;
-        let chunk = inner.chunk(id)?;
+        let chunk = self.inner().chunk(id)?;
         chunk.state.borrow().replica.check(epoch)?;
-        self.flush_in_background(Rc::clone(&chunk)).await?;
-        let _flushing = chunk.flushing.lock().await;
-        let manifest = inner.load_manifest(&chunk).await.map_err(|error| chunk.explain(error.into()))?;
-        let state = chunk.state.borrow();
-        Ok(ChunkCopy {
-            manifest: Bytes::copy_from_slice(&stored::to_bytes(&ManifestV3 { epoch: epoch.0, ..manifest })),
-            disk: inner.disk.clone(),
-            chunk: Rc::clone(&chunk),
-            _segments: state.segments.iter().chain(&state.files.garbage).cloned().collect(),
-        })
+        chunk.copied_at.set(Some(executor::now()));
+        let round = self.start_round(&chunk).await?;
+        Ok(ChunkCopy { shard: self.clone(), chunk, epoch, round, sent: BTreeSet::new(), position: 0, bytes_done: 0 })
     }
 
-    /// Replaces a follower's replica by a copy that was made in the spec's epoch, and opens it. A crash leaves the old
-    /// replica, none, or the whole copy.
+    async fn start_round(&self, chunk: &Rc<Chunk<D>>) -> Result<Round<D>, Refusal> {
+        self.inner().check_alive()?;
+        let flushed = self.flush_in_background(Rc::clone(chunk)).await;
+        let _flushing = chunk.flushing.lock().await;
+        let manifest = self.inner().load_manifest(chunk).await;
+        let state = chunk.state.borrow();
+        // A full disk cannot flush, and can still give away the chunks that were flushed before.
+        if !manifest.as_ref().is_ok_and(|manifest| state.replica.can_continue(Lsn(manifest.state.lsn))) {
+            flushed?;
+        }
+        let manifest = manifest.map_err(|error| chunk.explain(error.into()))?;
+        Ok(Round { manifest, _segments: state.segments.iter().chain(&state.files.garbage).cloned().collect() })
+    }
+
+    /// Replaces a follower's replica by a copy of the spec's epoch that reaches at least to `upto`, and opens it. A
+    /// crash leaves the old replica, none, or the whole copy.
     pub async fn receive_chunk(
         &self,
         spec: ChunkSpec,
-        manifest: &[u8],
-        source: &impl CopySource,
+        upto: Lsn,
+        parts: impl Stream<Item = CopyPart> + Unpin,
     ) -> Result<(), Refusal> {
         let (inner, id, epoch) = (self.inner(), spec.chunk, spec.replicas.epoch);
-        let mut manifest: ManifestV3 = stored::from_bytes(manifest).map_err(Refusal::Protocol)?;
-        let state = ChunkState::restore(id, &inner.options, &manifest).map_err(Refusal::Protocol)?;
-        inner.check_copy(&spec, &manifest)?;
+        let accepts = |old: Rc<Chunk<D>>| old.state.borrow().replica.accepts_copy(epoch, upto);
+        if !spec.replicas.followers.contains(&inner.options.node) || !inner.chunk(id).map_or(true, accepts) {
+            return Err(Refusal::Conflict(format!("this replica of chunk {id} needs no copy")));
+        }
         let _claim = inner.removals.claim(id)?;
         match inner.chunk(id) {
             Ok(old) => inner.remove(&old).await?,
@@ -82,14 +148,11 @@ impl<D: Disk> Shard<D> {
                 inner.delete_folder(id).await?;
             }
         }
-        manifest.arrived_at = inner.wal.end().into();
-        inner.log_local(id, epoch, Local::Receiving).await?;
+        let state = match inner.fill_folder(id, epoch, parts).await {
+            Ok(state) => state,
+            Err(refusal) => return inner.delete_folder(id).await.and(Err(refusal)),
+        };
         let chunk = Chunk::new(id, &inner.options, state, &inner.rewrites.due);
-        if let Err(refusal) = inner.fill_folder(&chunk, &manifest, source).await {
-            inner.delete_folder(id).await?;
-            return Err(refusal);
-        }
-        chunk.state.borrow_mut().files.arrived_at = manifest.arrived_at.into();
         inner.removals.pins.borrow_mut().remove(&id);
         inner.note_work(&chunk);
         inner.chunks.borrow_mut().insert(id, chunk);
@@ -98,52 +161,73 @@ impl<D: Disk> Shard<D> {
 }
 
 impl<D: Disk> Inner<D> {
-    fn check_copy(&self, spec: &ChunkSpec, manifest: &ManifestV3) -> Result<(), Refusal> {
-        let (chunk, asked, current) = (spec.chunk, Epoch(manifest.epoch), spec.replicas.epoch);
-        if asked != current {
-            return Err(Refusal::StaleEpoch { chunk, asked, current });
-        }
-        let accepts = |old: Rc<Chunk<D>>| old.state.borrow().replica.accepts_copy(asked, Lsn(manifest.state.lsn));
-        if !spec.replicas.followers.contains(&self.options.node) || !self.chunk(chunk).map_or(true, accepts) {
-            return Err(Refusal::Conflict(format!("this replica of chunk {chunk} needs no copy")));
-        }
-        Ok(())
-    }
-
     async fn fill_folder(
         &self,
-        chunk: &Chunk<D>,
-        manifest: &ManifestV3,
-        source: &impl CopySource,
-    ) -> Result<(), Refusal> {
-        self.checked(self.disk.create_directory(&chunk.directory).await)?;
+        id: ChunkId,
+        epoch: Epoch,
+        parts: impl Stream<Item = CopyPart> + Unpin,
+    ) -> Result<ChunkState<D>, Refusal> {
+        let (directory, arrived_at) = (layout::chunk_directory(&self.options.directory, id), self.wal.end().into());
+        self.log_local(id, epoch, Local::Receiving).await?;
+        self.checked(self.disk.create_directory(&directory).await)?;
         self.checked(self.disk.sync_directory(&layout::chunks_directory(&self.options.directory)).await)?;
-        for segment in &manifest.segments {
-            self.fetch_segment(&chunk.directory, segment, source).await?;
-            let expected = SegmentExpectation { cluster: self.options.cluster, chunk: chunk.id, segment: segment.id() };
-            SegmentReader::open(&self.disk, &chunk.directory, expected).await?;
+        let (manifest, mut received) = self.receive_segments(id, epoch, parts).await?;
+        let manifest = ManifestV3 { arrived_at, ..manifest };
+        if manifest.epoch != epoch.0 || !manifest.segments.iter().all(|segment| received.remove(&segment.id())) {
+            return Err(Refusal::Protocol(format!("the manifest does not fit the copy of chunk {id}")));
+        }
+        let state = ChunkState::restore(id, &self.options, &manifest).map_err(Refusal::Protocol)?;
+        // The remaining segments were compacted at the source between two rounds.
+        for segment in received {
+            self.disk.remove(&layout::segment_path(&directory, segment)).await?;
         }
         // A manifest may never name a segment that a power cut can take away.
-        self.checked(self.disk.sync_directory(&chunk.directory).await)?;
-        self.checked(manifest::store(&self.disk, &chunk.directory, self.options.owner_of(chunk.id), manifest).await)
+        self.checked(self.disk.sync_directory(&directory).await)?;
+        self.checked(manifest::store(&self.disk, &directory, self.options.owner_of(id), &manifest).await)?;
+        Ok(state)
     }
 
-    async fn fetch_segment(
+    /// Writes and verifies segments until the manifest arrives.
+    async fn receive_segments(
         &self,
-        directory: &Path,
-        segment: &SegmentV2,
-        source: &impl CopySource,
-    ) -> Result<(), Refusal> {
-        let file = self.disk.create(&layout::segment_path(directory, segment.id())).await?;
-        for position in (0..segment.file_bytes).step_by(PART_BYTES) {
-            let length = PART_BYTES.min((segment.file_bytes - position) as usize);
-            let part = source.read(segment.id(), position, length).await?;
-            if part.len() != length {
-                return Err(Refusal::Protocol(format!("segment {} of the copy has another size", segment.segment)));
+        id: ChunkId,
+        epoch: Epoch,
+        mut parts: impl Stream<Item = CopyPart> + Unpin,
+    ) -> Result<(ManifestV3, BTreeSet<SegmentId>), Refusal> {
+        let directory = layout::chunk_directory(&self.options.directory, id);
+        let mut received = BTreeSet::new();
+        let mut open: Option<(SegmentId, D::File, usize)> = None;
+        loop {
+            let (segment, contents, is_last) = match parts.next().await {
+                Some(CopyPart::Segment { segment, contents, is_last }) => (segment, contents, is_last),
+                Some(CopyPart::Manifest(bytes)) => {
+                    return Ok((stored::from_bytes(&bytes).map_err(Refusal::Protocol)?, received));
+                }
+                None => return Err(Refusal::Unavailable(format!("the copy of chunk {id} was given up"))),
+            };
+            let (file, position) = match open.take() {
+                Some((of, file, position)) if of == segment && position.is_multiple_of(BLOCK_BYTES) => (file, position),
+                None if !received.contains(&segment) => {
+                    (self.disk.create(&layout::segment_path(&directory, segment)).await?, 0)
+                }
+                _ => return Err(Refusal::Protocol(format!("the parts of segment {segment} are out of order"))),
+            };
+            file.write_at(position as u64, AlignedBuffer::of(&contents)).await?;
+            if is_last {
+                self.checked(file.sync().await)?;
+                self.verify_segment(id, segment, &async |_| Ok(())).await?;
+                received.insert(segment);
+            } else {
+                open = Some((segment, file, position + contents.len()));
             }
-            file.write_at(position, AlignedBuffer::of(&part)).await?;
+            self.renew_arrival(id, epoch).await?;
         }
-        self.checked(file.sync().await)
+    }
+
+    /// Repeats the record of an arrival in the newest log file, so that a long copy does not pin the shard's log.
+    async fn renew_arrival(&self, id: ChunkId, epoch: Epoch) -> Result<(), Refusal> {
+        let is_old = self.removals.pins.borrow().get(&id).is_some_and(|file| *file < self.wal.end().file);
+        if is_old { self.log_local(id, epoch, Local::Receiving).await } else { self.check_alive() }
     }
 
     fn checked(&self, result: Result<(), impl Into<EngineError>>) -> Result<(), Refusal> {

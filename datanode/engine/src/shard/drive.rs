@@ -74,6 +74,9 @@ impl<D: Disk> Inner<D> {
                         Body::Local(Local::Cut) => state.pending.drop_rows_after(record.lsn),
                         _ => {}
                     }
+                    if state.replica.has_peers() {
+                        self.outbox.want_ticks(chunk.id);
+                    }
                     self.enqueue(record, Author::Replica(Rc::clone(chunk)));
                 }
                 Effect::Refuse { after, refusal } => state.pending.refuse_after(after, &refusal),

@@ -6,16 +6,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
 use arrow::array::RecordBatch;
-use meridian_proto::replicas::ReplicaSet;
 use meridian_proto::{ChunkId, CommandId, Refusal, TransactionId, Ts};
 
 use super::chunk::Chunk;
-use super::options::ChunkSpec;
 use super::recovery::Past;
 use super::{Inner, ScanStream, Shard};
 use crate::disk::Disk;
 use crate::leaf::Want;
-use crate::replica::{Decision, Role, Verdict};
+use crate::replica::{Decision, Verdict};
 use crate::scan::{BATCH_ROWS_MAX, Scan};
 
 /// An undecided transaction with rows in a chunk.
@@ -90,25 +88,14 @@ impl<D: Disk> Shard<D> {
     }
 
     async fn retire(&self, chunk: &Rc<Chunk<D>>) -> Result<(), Refusal> {
-        if let Some(spec) = self.last_spec(chunk) {
-            self.open_chunk(spec).await?;
-        }
         self.inner().start(chunk, |state| state.replica.retire())?.finish().await
     }
 
-    /// The spec with which a dropped chunk resumes after a restart: the catalog has neither its table nor a new epoch
-    /// for it. Only the sole replica may resume so; a chunk with peers must be opened before it is retired.
-    fn last_spec(&self, chunk: &Chunk<D>) -> Option<ChunkSpec> {
-        let state = chunk.state.borrow();
-        let is_out_of_office = matches!(state.replica.role(), Role::Fenced | Role::TakingOffice);
-        (is_out_of_office && !state.replica.has_peers()).then(|| ChunkSpec {
-            chunk: chunk.id,
-            table: state.table,
-            replicas: ReplicaSet::alone(self.inner().options.node, state.replica.epoch()),
-            schema: state.schema.as_ref().clone(),
-            sort: state.sort.clone(),
-            max_read: Ts(0),
-        })
+    /// The undecided transactions of a chunk.
+    #[must_use]
+    pub fn stages_of(&self, chunk: ChunkId) -> Vec<TransactionId> {
+        let Ok(chunk) = self.inner().chunk(chunk) else { return Vec::new() };
+        chunk.state.borrow().replica.stages().map(|(transaction, _)| transaction).collect()
     }
 
     /// Ends a transaction at a holder that is being dropped; `None`: the chunk is not here.

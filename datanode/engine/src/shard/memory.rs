@@ -20,6 +20,8 @@ const WAITING_WRITERS_MAX: usize = 256;
 pub struct WriteMemory {
     /// Memory of all rows: pending, in memtables and being flushed.
     bytes: Cell<usize>,
+    /// Memory of the rows that are not acknowledged yet.
+    pending_bytes: Cell<usize>,
     /// Memory of undecided transactions' rows in memtables.
     pub staged_bytes: Cell<usize>,
     pub freed: Signal,
@@ -31,7 +33,9 @@ impl<D: Disk> Inner<D> {
     pub fn counting<T>(&self, chunk: &Chunk<D>, change: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
         let mut state = chunk.state.borrow_mut();
         let (memory, staged) = (state.memory_bytes(), state.memtable.staged_bytes());
+        let pending = state.pending.bytes();
         let result = change(&mut state);
+        self.memory.pending_bytes.set(self.memory.pending_bytes.get() + state.pending.bytes() - pending);
         self.memory.bytes.set(self.memory.bytes.get() + state.memory_bytes() - memory);
         self.memory.staged_bytes.set(self.memory.staged_bytes.get() + state.memtable.staged_bytes() - staged);
         assert!(self.memory.staged_bytes.get() <= self.memory_bytes(), "staged rows are a part of all rows");
@@ -52,6 +56,16 @@ impl<D: Disk> Inner<D> {
     /// Whether more than three quarters of the memory for writes are used, so that flushes have priority.
     pub fn is_memory_short(&self) -> bool {
         self.memory_bytes() > self.options.memtable_bytes_max / 4 * 3
+    }
+
+    /// Whether a backup or follower may take more records. Replicas get a quarter more memory than local writers, so
+    /// that writers wait first. Only memory that this shard can free by itself stops a replica: two nodes that are full
+    /// of pending records would wait for each other.
+    pub fn has_room_for_replica(&self, state: &ChunkState<D>) -> bool {
+        let bytes_max = self.options.memtable_bytes_max;
+        let is_written = state.replica.appended() == state.replica.durable();
+        let acknowledged_bytes = self.memory_bytes() - self.memory.pending_bytes.get();
+        self.memory_bytes() <= bytes_max + bytes_max / 4 || (is_written && acknowledged_bytes <= bytes_max / 2)
     }
 
     /// Waits until `bytes` of the transaction fit, at most for [`super::ShardOptions::memory_wait`].

@@ -1,29 +1,42 @@
 //! The shard's end of replication: messages from other replicas come in, and its own wait in an outbox. The owner
-//! carries them between nodes and gives the ticks.
+//! carries them between nodes.
 
 use std::cell::RefCell;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use meridian_proto::replicas::LogPosition;
-use meridian_proto::{ChunkId, NodeId};
+use meridian_proto::{ChunkId, Epoch, Lsn, NodeId};
 
 use super::Shard;
 use crate::disk::Disk;
-use crate::pace::Signal;
+use crate::pace::{Signal, executor};
+use crate::record::Body;
 use crate::replica::{Message, Outgoing};
 
 /// Most entries of an outbox that nobody empties. Further ones are dropped, as a network may drop them.
-const OUTGOING_MAX: usize = 4096;
+const OUTGOING_MAX: usize = 1 << 16;
+/// Length of the tick that [`crate::replica::ReplicaLimits`] counts in.
+const TICK: Duration = Duration::from_millis(100);
+/// Time after a copy in which its receiver may still ask for the log's tail.
+const COPY_GRACE: Duration = Duration::from_secs(10);
 
 #[derive(Default)]
 pub struct Outbox {
     waiting: RefCell<Vec<(ChunkId, Outgoing)>>,
     filled: Signal,
-    /// Chunks that may lead peers, and so need ticks.
-    pub leading: RefCell<BTreeSet<ChunkId>>,
+    /// Chunks that may need ticks.
+    pub ticking: RefCell<BTreeSet<ChunkId>>,
+    pub ticks_wanted: Signal,
 }
 
 impl Outbox {
+    pub fn want_ticks(&self, chunk: ChunkId) {
+        if self.ticking.borrow_mut().insert(chunk) {
+            self.ticks_wanted.raise();
+        }
+    }
+
     pub fn push(&self, chunk: ChunkId, outgoing: Outgoing) {
         let mut waiting = self.waiting.borrow_mut();
         if waiting.len() < OUTGOING_MAX {
@@ -56,32 +69,75 @@ impl<D: Disk> Shard<D> {
             }
             return;
         };
-        if let Message::Append(append) = &mut message
-            && inner.memory_bytes() > inner.options.memtable_bytes_max
-        {
-            // The primary sends the records again. Its acknowledged position still counts: it lets flushes go on.
-            append.records.clear();
+        if let Message::Append(append) = &mut message {
+            let state = chunk.state.borrow();
+            let has_rows = || append.records.iter().any(|record| matches!(record.body, Body::Rows(_)));
+            if inner.is_read_only() && (has_rows() || append.previous > state.replica.appended()) {
+                // A backup without space stays silent, so that its primary goes on without it.
+                return;
+            }
+            if !inner.has_room_for_replica(&state) {
+                // The gap is reported once there is room. The acknowledged position still counts: flushes need it.
+                (append.records, append.previous) = (Vec::new(), Lsn(0));
+            }
         }
         if inner.life.is_running() && !chunk.is_leaving() {
             inner.drive(&chunk, |state| state.replica.deliver(from, message));
         }
     }
 
-    /// Gives one tick to all primaries that have peers.
-    pub fn tick(&self) {
+    /// Gives ticks until the shard closes. No timer runs while all replicas are idle.
+    pub async fn tick_until_closed(&self) {
         let inner = self.inner();
-        inner.outbox.leading.borrow_mut().retain(|id| {
-            let Ok(chunk) = inner.chunk(*id) else { return false };
-            inner.drive(&chunk, |state| {
-                state.replica.tick();
-                state.replica.has_peers()
-            })
-        });
+        while inner.life.is_running() {
+            let wanted = inner.outbox.ticks_wanted.next();
+            self.tick();
+            let is_idle = inner.outbox.ticking.borrow().is_empty();
+            if is_idle {
+                wanted.await;
+            }
+            executor::sleep(TICK).await;
+        }
     }
 
-    /// The end of the chunk's log, by which the meta group picks a primary (R27).
+    /// Gives one tick to the replicas that need it. Chunks that are not being copied share one budget for retained
+    /// records, since a dead follower would otherwise cost that budget for each of its chunks.
+    pub fn tick(&self) {
+        let (inner, now) = (self.inner(), executor::now());
+        let mut budget = inner.options.replication.retained_bytes_max;
+        let mut ticking = inner.outbox.ticking.take();
+        ticking.retain(|id| {
+            let Ok(chunk) = inner.chunk(*id) else { return false };
+            let is_copied = chunk.copied_at.get().is_some_and(|at| now - at < COPY_GRACE);
+            inner.drive(&chunk, |state| {
+                match budget.checked_sub(state.replica.retained_bytes()) {
+                    _ if is_copied => {}
+                    Some(left) => budget = left,
+                    None => state.replica.forget_retained(),
+                }
+                state.replica.tick();
+                state.replica.needs_ticks()
+            })
+        });
+        inner.outbox.ticking.borrow_mut().append(&mut ticking);
+    }
+
+    /// The replica's epoch and the end of its log, by which the meta group picks a primary (R27).
     #[must_use]
-    pub fn log_end(&self, chunk: ChunkId) -> Option<LogPosition> {
-        self.inner().chunk(chunk).ok().map(|chunk| chunk.state.borrow().replica.end())
+    pub fn log_end(&self, chunk: ChunkId) -> Option<(Epoch, LogPosition)> {
+        let chunk = self.inner().chunk(chunk).ok()?;
+        let state = chunk.state.borrow();
+        Some((state.replica.epoch(), state.replica.end()))
+    }
+
+    /// Chunks with pending records. After a start they pin the log until a primary takes office.
+    #[must_use]
+    pub fn chunks_with_pending(&self) -> Vec<ChunkId> {
+        let chunks = self.inner().chunks.borrow();
+        let pending = chunks.values().filter(|chunk| {
+            let state = chunk.state.borrow();
+            state.replica.appended() > state.replica.acknowledged()
+        });
+        pending.map(|chunk| chunk.id).collect()
     }
 }

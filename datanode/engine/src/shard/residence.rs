@@ -5,9 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
-use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal};
+use meridian_proto::replicas::ReplicaSet;
+use meridian_proto::{CatalogVersion, ChunkId, Epoch, Lsn, Refusal, Ts};
 
-use super::chunk::{Chunk, ChunkState};
+use super::chunk::{Chunk, ChunkState, Health};
 use super::commit::Author;
 use super::lifecycle::Removal;
 use super::options::ChunkSpec;
@@ -15,7 +16,7 @@ use super::pending::Started;
 use super::{Inner, Shard, recovery};
 use crate::disk::Disk;
 use crate::layout;
-use crate::record::{Local, LogRecord};
+use crate::record::{Local, LogRecord, SpecBody};
 
 /// Chunks that have left the shard, or are being replaced.
 #[derive(Default)]
@@ -49,15 +50,33 @@ impl<D: Disk> Shard<D> {
         let inner = self.inner();
         inner.check_alive()?;
         let chunk = inner.chunk(spec.chunk).map_err(|_| inner.explain_absence(&spec))?;
-        let is_prepared = chunk.state.borrow().is_prepared_for(&spec.schema);
-        if !is_prepared {
-            self.purge(spec.chunk).await?;
+        let is_new_epoch = spec.replicas.epoch > chunk.state.borrow().replica.epoch();
+        // A replica that has answered in this epoch may be joining the in-sync set, and must stay (R7).
+        if chunk.health.get() == Health::Condemned
+            && is_new_epoch
+            && !spec.replicas.in_sync.contains(&inner.options.node)
+        {
+            return self.remove_chunk(spec.chunk).await;
         }
-        if !spec.replicas.is_alone() {
-            inner.outbox.leading.borrow_mut().insert(spec.chunk);
+        let is_prepared = chunk.state.borrow().is_prepared_for(&spec.schema);
+        if !is_prepared && spec.replicas.is_led_by(inner.options.node) {
+            self.purge(spec.chunk).await?;
         }
         let body = Arc::new(spec.body());
         inner.start(&chunk, |state| state.replica.configure(&spec.replicas, &body, spec.max_read))?.finish().await
+    }
+
+    /// Opens a dropped chunk by the description in its log, since the catalog may not have its table any more (R14).
+    /// A chunk that is not here is no error.
+    pub async fn open_dropped(&self, chunk: ChunkId, replicas: ReplicaSet) -> Result<(), Refusal> {
+        let Ok(held) = self.inner().chunk(chunk) else { return Ok(()) };
+        let SpecBody { table, schema, sort } = {
+            let state = held.state.borrow();
+            let applied = || SpecBody { table: state.table, schema: (*state.schema).clone(), sort: state.sort.clone() };
+            state.replica.pending_spec().map_or_else(applied, SpecBody::clone)
+        };
+        // A dropped chunk commits nothing, so it needs no timestamp.
+        self.open_chunk(ChunkSpec { chunk, table, replicas, schema, sort, max_read: Ts(0) }).await
     }
 
     /// Whether the chunk is here, or was. A shard that has lost a chunk's files does not open.
@@ -89,6 +108,11 @@ impl<D: Disk> Inner<D> {
     /// Logs the chunk's removal, then deletes its files. The caller has claimed the folder.
     pub async fn remove(&self, chunk: &Rc<Chunk<D>>) -> Result<(), Refusal> {
         chunk.note_removal(Removal::Asked);
+        let removed = Refusal::OutcomeUnknown("the chunk was removed".to_owned());
+        // No answer of a peer is taken from now on, and a caller that waits for one may hold a lock below.
+        if chunk.state.borrow().replica.has_peers() {
+            chunk.state.borrow_mut().pending.refuse_after(Lsn(0), &removed);
+        }
         let _rewriting = chunk.rewriting.lock().await;
         let _flushing = chunk.flushing.lock().await;
         let epoch = chunk.state.borrow().replica.epoch();
@@ -100,7 +124,7 @@ impl<D: Disk> Inner<D> {
             drop(state.memtable.freeze());
             state.frozen = None;
             state.pending.drop_rows_after(Lsn(0));
-            state.pending.refuse_after(Lsn(0), &Refusal::OutcomeUnknown("the chunk was removed".to_owned()));
+            state.pending.refuse_after(Lsn(0), &removed);
         });
         self.memory.freed.raise();
         self.delete_folder(chunk.id).await

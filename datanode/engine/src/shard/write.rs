@@ -33,6 +33,11 @@ impl<D: Disk> Shard<D> {
         self.append(write).await?.acknowledged().await
     }
 
+    /// Whether the log has this write already (R10).
+    pub fn has_write(&self, write: &Write) -> Result<bool, Refusal> {
+        Ok(self.inner().chunk(write.chunk)?.state.borrow().replica.known(write)?.is_some())
+    }
+
     /// The first half of [`Self::write`], which waits for no disk.
     pub async fn append(&self, write: Write) -> Result<AppendedWrite<D>, Refusal> {
         let inner = self.inner();

@@ -163,6 +163,8 @@ impl Node {
                 let image = chunk.image();
                 cluster.tell(from, to, async move |node| node.receive(id, image));
             }
+            // No fault of the simulation brings back an old disk.
+            Outgoing::Outdated => panic!("node {from} was made primary of chunk {id} without acknowledged records"),
         }
     }
 

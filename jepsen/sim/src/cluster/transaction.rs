@@ -6,7 +6,7 @@ use std::sync::Arc;
 use futures::future::join_all;
 use meridian_client::cluster::coordinator::{Coordinator, End};
 use meridian_engine::DeletedRows;
-use meridian_engine::replica::{Decide, Write, WriteMode};
+use meridian_engine::replica::{Decide, Undo, Write, WriteMode};
 use meridian_proto::{ChunkId, CommandId, Epoch, Refusal, TransactionId, Ts};
 
 use super::gateway::{Gateway, Snapshot};
@@ -87,10 +87,11 @@ impl Transaction {
         let added = planned.change.added;
         self.write(planned).await?;
         if statement == Statement::InsertAndUndo {
-            let (id, from) = (self.id, self.command);
+            let (transaction, from, pieces) = (self.id, self.command, self.core.pieces_of(chunk));
             self.gateway.cluster().history.borrow_mut().changes.retain(|change| change.added != added);
             let undo = async move |node: Rc<Node>, route: Route| {
-                node.serve(route, |of| of.replica.undo(route.epoch, id, from)).await
+                node.serve(route, |of| of.replica.undo(&Undo { chunk, epoch: route.epoch, transaction, from, pieces }))
+                    .await
             };
             self.gateway.insist(chunk, undo).await.inspect_err(|_| self.has_failed = true)?;
         }

@@ -4,11 +4,17 @@ use std::sync::Arc;
 
 use super::*;
 use crate::deletion::DeletedRows;
+use crate::scan::Value;
+use crate::statistics::{Answered, Fact};
 use crate::testing::run;
 
 pub(super) fn delete(sequence: u64, snapshot: u64, times: (i64, i64)) -> Write {
     let deleted = Some(Arc::new(DeletedRows { time: Some(times), hashes: None }));
     Write { deleted, snapshot: Ts(snapshot), ..write(sequence, []) }
+}
+
+fn undo(sequence: u64, from: u32, pieces: u32) -> Undo {
+    Undo { chunk: CHUNK, epoch: EPOCH, transaction: id(sequence), from: CommandId(from), pieces }
 }
 
 #[test]
@@ -41,8 +47,9 @@ fn a_transaction_goes_back_to_before_a_command() {
         let removal = Write { command: CommandId(2), deleted, snapshot, ..stage(2, 1, CHUNK, 20..22) };
         shard.write(removal).await.unwrap();
         shard.flush().await.unwrap();
-        shard.undo(CHUNK, EPOCH, id(2), CommandId(2)).await.unwrap();
+        shard.undo(undo(2, 2, 2)).await.unwrap();
         shard.write(Write { command: CommandId(3), ..stage(2, 2, CHUNK, 30..31) }).await.unwrap();
+        shard.undo(undo(2, 2, 2)).await.expect("a late duplicate spares the later command");
         shard.decide(decide(2, true, 3)).await.unwrap();
         let mut expected: Vec<i64> = (0..12).collect();
         expected.push(30);
@@ -87,7 +94,7 @@ fn a_rewrite_keeps_rows_whose_deletion_was_rolled_back() {
         shard.write(Write { command: CommandId(1), deleted, ..stage(1, 1, CHUNK, []) }).await.unwrap();
         let own = Scan { own: Some((id(1), CommandId(2))), ..scan_at(1) };
         assert_eq!(scanned(&shard, own).await.unwrap().0.len(), 5);
-        shard.undo(CHUNK, EPOCH, id(1), CommandId(1)).await.unwrap();
+        shard.undo(undo(1, 1, 2)).await.unwrap();
         shard.decide(decide(1, true, 2)).await.unwrap();
         shard.compress(CHUNK, EPOCH, CompressionOrder::default()).await.unwrap();
         assert_eq!(values_at(&shard, 1000).await, up_to(10));
@@ -114,4 +121,38 @@ fn a_deletion_during_a_rewrite_is_kept() {
             assert_eq!(values_at(&shard, 1000).await, up_to(90));
         });
     }
+}
+
+/// Count and greatest value, from footers where they answer and from the rows elsewhere.
+async fn count_and_max(shard: &Shard<SimulatedDisk>, snapshot: u64) -> (u64, Option<i64>) {
+    let mut stream = shard.scan_for(scan_at(snapshot), Want::Facts(vec![Fact::Rows, Fact::Max(2)])).unwrap();
+    let mut values = Vec::new();
+    while let Some(batch) = stream.next().await {
+        values.extend_from_slice(batch.unwrap().column(0).as_primitive::<Int64Type>().values());
+    }
+    let mut count = values.len() as u64;
+    for answer in stream.take_facts().unwrap().answers() {
+        match answer {
+            Answered::Count(rows) => count += rows,
+            Answered::Value(Some(Value::Int(max))) => values.push(*max),
+            Answered::Value(_) => {}
+        }
+    }
+    (count, values.into_iter().max())
+}
+
+#[test]
+fn a_footer_does_not_answer_for_later_staged_or_deleted_rows() {
+    run(async {
+        let (_, shard) = open_simulated(9).await;
+        shard.write(Write { snapshot: Ts(39), ..write(1, 0..10) }).await.unwrap();
+        shard.write(Write { snapshot: Ts(69), ..write(2, 10..20) }).await.unwrap();
+        shard.write(stage(3, 0, CHUNK, 20..30)).await.unwrap();
+        shard.flush().await.unwrap();
+        assert_eq!(count_and_max(&shard, 70).await, (20, Some(19)));
+        assert_eq!(count_and_max(&shard, 50).await, (10, Some(9)));
+        shard.write(delete(4, 80, (15_000, 19_000))).await.unwrap();
+        assert_eq!(count_and_max(&shard, 90).await, (15, Some(14)));
+        assert_eq!(count_and_max(&shard, 80).await, (20, Some(19)));
+    });
 }

@@ -36,6 +36,14 @@ impl Node {
         scanned(&self.shard, Scan { epoch: Epoch(epoch), ..scan_at(1000) }).await.unwrap().0
     }
 
+    async fn receive(&self, epoch: u64, (upto, parts): &(Lsn, Vec<CopyPart>)) -> Result<(), Refusal> {
+        self.shard.receive_chunk(led(epoch, &[A], &[B]), *upto, futures::stream::iter(parts.clone())).await
+    }
+
+    async fn verify(&self) -> Result<(), Refusal> {
+        self.shard.verify_chunk(CHUNK, &async |_| Ok(())).await
+    }
+
     fn sizes(&self) -> ChunkSizes {
         self.shard.chunk_sizes(CHUNK).unwrap()
     }
@@ -66,6 +74,15 @@ async fn exchange(a: &Node, b: &Node) -> Vec<Outgoing> {
 
 async fn connected<T>(a: &Node, b: &Node, work: impl Future<Output = Result<T, Refusal>>) -> T {
     futures::join!(work, exchange(a, b)).0.unwrap()
+}
+
+/// The position and the remaining parts of a copy.
+async fn read_all(mut copy: ChunkCopy<SimulatedDisk>) -> (Lsn, Vec<CopyPart>) {
+    let mut parts = Vec::new();
+    while !matches!(parts.last(), Some(CopyPart::Manifest(_))) {
+        parts.push(copy.next_part().await.unwrap());
+    }
+    (copy.upto(), parts)
 }
 
 /// A primary and its backup, with the values 0 to 9.
@@ -158,10 +175,11 @@ fn a_follower_joins_by_a_copy_and_the_log_after_it() {
         let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
         a.shard.write(Write { epoch: Epoch(3), snapshot: Ts(60), ..write(4, 25..40) }).await.unwrap();
         a.shard.compress(CHUNK, Epoch(3), CompressionOrder::default()).await.unwrap();
-        b.shard.receive_chunk(led(3, &[A], &[B]), &copy.manifest, &copy).await.unwrap();
+        let copy = read_all(copy).await;
+        b.receive(3, &copy).await.unwrap();
         let requests = exchange(&a, &b).await;
         assert!(matches!(&requests[0], Outgoing::Proposal(proposal) if proposal.in_sync == [A, B]));
-        let late = b.shard.receive_chunk(led(3, &[A], &[B]), &copy.manifest, &copy).await;
+        let late = b.receive(3, &copy).await;
         assert!(matches!(late, Err(Refusal::Conflict(_))));
         let b = b.crash().await;
         assert_eq!(b.values_alone(4).await, up_to(40), "the logged removal was that of the former replica");
@@ -176,9 +194,9 @@ fn a_power_cut_during_an_arrival_leaves_the_old_replica_none_or_the_copy() {
     let found = (0..).zip([1; 12].into_iter().chain(2..60)).map(|(seed, cut)| {
         simulate(seed, async {
             let (a, b) = left_behind(seed).await;
-            let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
+            let copy = read_all(a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap()).await;
             b.disk.cut_power(cut);
-            let received = b.shard.receive_chunk(led(3, &[A], &[B]), &copy.manifest, &copy).boxed_local();
+            let received = b.receive(3, &copy).boxed_local();
             let is_done =
                 matches!(select(received, b.disk.power_lost().boxed_local()).await, Either::Left((Ok(()), _)));
             let b = b.crash().await;
@@ -200,5 +218,60 @@ fn an_absent_replica_is_never_opened_as_an_empty_one() {
         a.shard.remove_chunk(CHUNK).await.unwrap();
         assert!(a.shard.create_chunk(led(1, &[A], &[])).await.is_err());
         assert!(a.crash().await.shard.create_chunk(led(2, &[A], &[])).await.is_err());
+    });
+}
+
+#[test]
+fn a_copy_that_has_lost_the_tail_of_the_log_adds_only_the_new_segments() {
+    simulate(1, async {
+        let (a, b) = left_behind(1).await;
+        let copy = a.shard.copy_chunk(CHUNK, Epoch(3)).await.unwrap();
+        a.shard.write(Write { epoch: Epoch(3), snapshot: Ts(60), ..write(4, 25..40) }).await.unwrap();
+        a.shard.inner().chunk(CHUNK).unwrap().state.borrow_mut().replica.forget_retained();
+        let copy = read_all(copy).await;
+        assert_eq!(copy.1.len(), 3, "a segment of each round, and the manifest");
+        let without_end = (copy.0, copy.1[..2].to_vec());
+        assert!(b.receive(3, &without_end).await.is_err());
+        b.receive(3, &copy).await.unwrap();
+        assert_eq!(b.crash().await.values_alone(4).await, up_to(40));
+    });
+}
+
+#[test]
+fn a_rotten_replica_is_replaced_although_its_peer_has_other_segments() {
+    simulate(1, async {
+        let (a, b) = pair(1).await;
+        b.shard.flush().await.unwrap();
+        connected(&a, &b, a.shard.write(write(2, 10..20))).await;
+        b.verify().await.unwrap();
+        b.disk.flip_bit(&file(&b.disk, ".seg"), 4100, 1);
+        assert_eq!(b.verify().await.unwrap_err().sqlstate(), "XX001");
+        assert_eq!(b.shard.doubted_chunks(), [CHUNK]);
+        b.shard.condemn(CHUNK);
+        for node in [&a, &b] {
+            node.shard.open_chunk(led(2, &[A], &[B])).await.unwrap();
+        }
+        assert_eq!(exchange(&a, &b).await, [Outgoing::Copy { to: B, epoch: Epoch(2) }]);
+        let good = read_all(a.shard.copy_chunk(CHUNK, Epoch(2)).await.unwrap()).await;
+        a.disk.flip_bit(&file(&a.disk, ".seg"), 4100, 1);
+        let rotten = read_all(a.shard.copy_chunk(CHUNK, Epoch(2)).await.unwrap()).await;
+        assert_eq!(b.receive(2, &rotten).await.unwrap_err().sqlstate(), "XX001", "rot is not copied");
+        b.receive(2, &good).await.unwrap();
+        b.verify().await.unwrap();
+        assert_eq!(b.values_alone(3).await, up_to(20));
+    });
+}
+
+#[test]
+fn a_primary_that_lacks_acknowledged_records_never_takes_office() {
+    simulate(1, async {
+        let ((old, _), (a, b)) = (pair(1).await, pair(1).await);
+        connected(&a, &b, a.shard.write(write(2, 10..20))).await;
+        let old = old.crash().await;
+        b.shard.open_chunk(led(2, &[A, B], &[])).await.unwrap();
+        let (opened, requests) = futures::join!(old.shard.open_chunk(led(2, &[A, B], &[])), exchange(&old, &b));
+        assert!(opened.is_err() && requests.contains(&Outgoing::Outdated));
+        assert!(old.shard.open_chunk(led(3, &[A], &[B])).await.is_err());
+        assert_eq!(b.values_alone(3).await, up_to(20));
     });
 }
