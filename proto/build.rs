@@ -5,12 +5,15 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
         "proto/meridian/v1/catalog.proto",
         "proto/meridian/v1/meta.proto",
         "proto/meridian/v1/datanode.proto",
+        "proto/meridian/v1/replication.proto",
         "proto/meridian/v1/sessions.proto",
     ];
     let descriptors = protox::compile(files, ["proto"])?;
     tonic_prost_build::configure()
         .bytes(".meridian.v1.WriteRequest.rows")
         .bytes(".meridian.v1.ScanResponse.batch")
+        .bytes(".meridian.v1.ReplicaAppend.records")
+        .bytes(".meridian.v1.SegmentPart.contents")
         .compile_fds(descriptors)?;
     for file in files {
         println!("cargo::rerun-if-changed={file}");

@@ -34,6 +34,8 @@ pub const SCANS_MAX: usize = 64;
 const SCANS_OPEN_MAX: usize = 1 << 14;
 /// Room in the inbox for control messages: heartbeats, status, shutdown.
 const CONTROL_MESSAGES_MAX: usize = 64;
+/// Room in the inbox for requests of the replication lane that have not begun yet.
+const REPLICATION_MESSAGES_MAX: usize = 64;
 /// Longest wait for room in the mailbox before a request is refused.
 const ROOM_WAIT: Duration = Duration::from_secs(5);
 /// Interval at which a shard is checked for life, and its longest time to answer.
@@ -50,6 +52,8 @@ pub enum Lane {
     Write,
     /// Long requests, which yield to the others after each batch.
     Scan,
+    /// New epochs and messages of other replicas. Writes wait for them, so they never wait for the room of writes.
+    Replication,
     /// Heartbeats, status, shutdown. They run in the queue of the writes, without waiting for room.
     Control,
 }
@@ -72,6 +76,7 @@ struct Mailbox<S> {
     shard: ShardId,
     inbox: flume::Sender<Message<S>>,
     writes: Arc<Semaphore>,
+    replication: Arc<Semaphore>,
     scans: Arc<Semaphore>,
     scans_open: Arc<Semaphore>,
     /// Whether the shard has not answered for [`HEARTBEAT_DEADLINE`].
@@ -139,7 +144,8 @@ where
     O: FnOnce() -> Fut + Send + 'static,
     Fut: Future<Output = Result<(S, R), String>> + 'static,
 {
-    let (inbox, messages) = flume::bounded(MAILBOX_MESSAGES_MAX + SCANS_MAX + CONTROL_MESSAGES_MAX);
+    let (inbox, messages) =
+        flume::bounded(MAILBOX_MESSAGES_MAX + SCANS_MAX + REPLICATION_MESSAGES_MAX + CONTROL_MESSAGES_MAX);
     let (opened, opening) = oneshot::channel();
     let thread = std::thread::Builder::new()
         .name(format!("shard-{shard}"))
@@ -157,6 +163,7 @@ where
         shard,
         inbox,
         writes: Arc::new(Semaphore::new(MAILBOX_MESSAGES_MAX)),
+        replication: Arc::new(Semaphore::new(REPLICATION_MESSAGES_MAX)),
         scans: Arc::new(Semaphore::new(SCANS_MAX)),
         scans_open: Arc::new(Semaphore::new(SCANS_OPEN_MAX)),
         is_silent: AtomicBool::new(false),
@@ -215,6 +222,13 @@ impl<S: Clone + 'static> ShardHandle<S> {
                     request(owned).await
                 })
             }
+            Lane::Replication => {
+                let permit = Arc::clone(&self.0.replication).acquire_owned().await;
+                self.start(lane, |owned| {
+                    drop(permit);
+                    request(owned)
+                })
+            }
             Lane::Control => self.start(lane, request),
         }
     }
@@ -243,7 +257,7 @@ impl<S: Clone + 'static> ShardHandle<S> {
         let (sender, receiver) = oneshot::channel();
         let job: Job<S> = Box::new(move |owned| {
             Box::pin(async move {
-                let _awaited = (lane == Lane::Write).then(pace::Awaited::begin);
+                let _awaited = matches!(lane, Lane::Write | Lane::Replication).then(pace::Awaited::begin);
                 let outcome = AssertUnwindSafe(async move { request(owned).await }).catch_unwind().await;
                 let answer = outcome.unwrap_or_else(|panic| Err(panicked(shard, lane, panic.as_ref())));
                 // The receiver is gone if the caller was canceled.
@@ -415,7 +429,7 @@ async fn live<S, R, O, Fut>(
     };
     while let Ok(Message::Run { lane, job }) = messages.recv_async().await {
         let queue = match lane {
-            Lane::Write | Lane::Control => queues.write,
+            Lane::Write | Lane::Replication | Lane::Control => queues.write,
             Lane::Scan => queues.scan,
         };
         let task = glommio::spawn_local_into(job(owned.clone()), queue);
@@ -465,7 +479,7 @@ fn panicked(shard: ShardId, lane: Lane, panic: &(dyn Any + Send)) -> Refusal {
 /// The refusal for a request that may or may not have run.
 fn lost(lane: Lane, reason: String) -> Refusal {
     match lane {
-        Lane::Write => Refusal::OutcomeUnknown(reason),
+        Lane::Write | Lane::Replication => Refusal::OutcomeUnknown(reason),
         Lane::Scan | Lane::Control => Refusal::Statement { sqlstate: "XX000".to_owned(), message: reason },
     }
 }

@@ -7,6 +7,7 @@
 //! before the catalog removes it (`seal`). A dropped chunk reports its decisions before its files are
 //! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
 //! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
+//! `replication` connects the replicas of a chunk on different nodes.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -14,8 +15,10 @@ pub mod bridge;
 mod locks;
 mod request;
 mod gates;
+mod readers;
 pub mod identity;
 mod office;
+mod replication;
 mod renewals;
 mod statement_error;
 mod scan;
@@ -34,3 +37,4 @@ mod settle;
 pub use node::{DataNode, DataNodeError, DataNodeOptions, SCAN_BYTES_MAX_DEFAULT};
 pub use orders::HEARTBEAT;
 pub use probe::probe_io_uring;
+pub use replication::ReplicationOptions;

@@ -33,6 +33,11 @@ impl Inner {
             let holders = holders.into_iter().map(Into::into).collect();
             return Ok(wire::LockResponse { is_locked: false, holders });
         }
+        // The wait may have ended because this node has lost the chunk, and its locks with it.
+        let view = self.cluster.catalog.current();
+        if view.chunk(chunk.chunk).is_some_and(|known| known.primary != self.node) {
+            return Err(Refusal::NotPrimary { chunk: chunk.chunk, known: view.version() });
+        }
         if let Some((rows, snapshot)) = call.rows {
             let check = move |shard: Shard| async move {
                 shard.check_unchanged(chunk.chunk, chunk.epoch, transaction, snapshot, &rows)

@@ -1,5 +1,5 @@
 //! Locks of transactions on keys and rows, for the chunks that this node leads (R21). They are kept in memory only.
-//! After a restart, an undecided transaction therefore locks each chunk that it wrote to as a whole.
+//! At a new primary, an undecided transaction therefore locks each chunk that it wrote to as a whole.
 
 use std::collections::HashSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -13,6 +13,8 @@ use tokio::time::Instant;
 #[derive(Default)]
 pub struct Locks {
     table: Mutex<LockTable>,
+    /// Chunks that this node has led without a break since their locks were last dropped.
+    led: Mutex<HashSet<ChunkId>>,
     released: Notify,
 }
 
@@ -45,8 +47,8 @@ impl Locks {
         has_locks: bool,
         deadline: Instant,
     ) -> Result<Locked, Refusal> {
-        if has_locks && !self.lock().knows(transaction) {
-            return Err(Refusal::Aborted("a data node has restarted and lost its locks".to_owned()));
+        if has_locks && !self.holds(chunk, transaction) {
+            return Err(lost_locks());
         }
         let take = |table: &mut LockTable| table.acquire(chunk, transaction, wanted, Instant::now().into_std());
         Ok(self.wait_until(transaction, deadline, take).await.map_or_else(Locked::Busy, |()| Locked::Yes))
@@ -105,14 +107,36 @@ impl Locks {
         self.lock().holders().into_iter().map(|(holder, since)| (holder, since.into())).collect()
     }
 
-    /// Locks the whole chunk for each stage that was undecided when the process started.
-    pub fn presume(&self, open: HashSet<(ChunkId, TransactionId)>) {
-        self.lock().presume(open);
+    pub fn holds(&self, chunk: ChunkId, transaction: TransactionId) -> bool {
+        self.lock().holds(chunk, transaction)
     }
 
-    /// Keeps only those of the presumed locks whose stages are in `open`. The other transactions are decided.
-    pub fn keep_presumed(&self, open: &HashSet<(ChunkId, TransactionId)>) {
-        if self.lock().keep_presumed(open) {
+    /// Notes that this node leads the chunk. If another one did before, each undecided stage locks the whole chunk.
+    pub fn lead(&self, chunk: ChunkId, stages: Vec<TransactionId>) {
+        if self.led.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk) {
+            let mut table = self.lock();
+            table.forget_chunk(chunk);
+            table.presume(stages.into_iter().map(|transaction| (chunk, transaction)).collect());
+        }
+    }
+
+    /// Drops the locks of a chunk that this node no longer leads.
+    pub fn resign(&self, chunk: ChunkId) {
+        if self.led.lock().unwrap_or_else(PoisonError::into_inner).remove(&chunk) {
+            self.lock().forget_chunk(chunk);
+            self.released.notify_waiters();
+        }
+    }
+
+    pub fn presumed(&self) -> HashSet<(ChunkId, TransactionId)> {
+        self.lock().presumed().clone()
+    }
+
+    /// Releases the presumed locks of stages that are decided.
+    pub fn release_presumed(&self, decided: &HashSet<(ChunkId, TransactionId)>) {
+        let mut table = self.lock();
+        let open = table.presumed() - decided;
+        if table.keep_presumed(&open) {
             self.released.notify_waiters();
         }
     }
@@ -125,4 +149,8 @@ impl Locks {
     fn lock(&self) -> MutexGuard<'_, LockTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+pub fn lost_locks() -> Refusal {
+    Refusal::Aborted("its locks were lost when a data node restarted or a chunk got another primary".to_owned())
 }

@@ -13,8 +13,10 @@ use meridian_client::cluster::local::WeakDataNode;
 use meridian_client::cluster::{Cluster, LocalDataNode};
 use meridian_engine::{EngineError, Shard, ShardOptions};
 use meridian_proto::command::Command;
+use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::Start;
 use meridian_proto::wire::data_node_server::DataNodeServer;
+use meridian_proto::wire::replication_server::ReplicationServer;
 use meridian_proto::{CatalogVersion, ClusterId, Incarnation, NodeId, Refusal, ShardId, wire};
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
@@ -24,8 +26,9 @@ use tracing::{info, warn};
 use crate::bridge::{Lane, ShardHandle, core_count, end_process, start_shard};
 use crate::identity::{Folder, Identity, IdentityError, REMEDY};
 use crate::office::Office;
-use crate::orders::{Reporter, Sweeper, copies_on};
+use crate::orders::{Reporter, Sweeper};
 use crate::probe::{probe_io_uring, raise_open_files};
+use crate::replication::{Replication, ReplicationOptions, ReplicationService};
 use crate::scan::shard_runtime;
 use crate::service::Service;
 
@@ -70,6 +73,7 @@ pub struct DataNodeOptions {
     pub memory_wait: Option<Duration>,
     /// Pause between heartbeats.
     pub heartbeat: Duration,
+    pub replication: ReplicationOptions,
 }
 
 /// Why a data node did not start.
@@ -94,6 +98,9 @@ pub struct DataNode {
     local: Arc<dyn LocalDataNode>,
     shards: Vec<ShardHandle<Shard>>,
     tasks: Vec<JoinHandle<()>>,
+    replication: Arc<Replication>,
+    /// The task on which running writes depend. It ends after the shards.
+    replicating: JoinHandle<()>,
     /// The reason why the node cannot go on, once there is one.
     failed: watch::Receiver<Option<String>>,
     // Keeps the folder locked as long as the node lives.
@@ -105,11 +112,11 @@ impl DataNode {
     pub async fn start(options: DataNodeOptions) -> Result<Self, DataNodeError> {
         probe_io_uring().map_err(DataNodeError::IoUring)?;
         let folder = Folder::lock(&options.directory)?;
-        let (identity, shards) = begin(&folder, &options).await?;
+        let (identity, (shards, log_end)) = begin(&folder, &options).await?;
         if options.shards != 0 && options.shards != identity.shards {
             warn!(wanted = options.shards, kept = identity.shards, "the folder keeps its number of shards");
         }
-        let version = announce(&options, &identity).await;
+        let version = announce(&options, &identity, log_end).await;
         let version = match version {
             Ok(version) => version,
             Err(error) => {
@@ -133,7 +140,9 @@ impl DataNode {
         let office = Arc::new(Office::new(node, cluster.clone(), shards.clone()));
         let runtimes = shards.iter().map(|_| shard_runtime(scan_bytes_max)).collect::<Result<_, _>>();
         let runtimes = runtimes.map_err(|error| DataNodeError::Shard(error.to_string()))?;
-        let service = Service::new(node, incarnation, cluster.clone(), Arc::clone(&office), runtimes);
+        let replication = Replication::new(node, cluster_id, cluster.clone(), Arc::clone(&office), options.replication);
+        let healer = Arc::clone(&replication.healer);
+        let service = Service::new(node, incarnation, cluster.clone(), Arc::clone(&office), healer, runtimes);
         let sweep = Arc::new(Notify::new());
         let report_sweep = Arc::clone(&sweep);
         let reporter = Reporter {
@@ -144,10 +153,15 @@ impl DataNode {
             heartbeat,
             directory,
             sweep: report_sweep,
+            office: Arc::clone(&office),
+            replication: Arc::clone(&replication),
+            observed: watch::Sender::default(),
         };
         let (failures, failed) = watch::channel(None);
         let failures = Arc::new(failures);
+        let replicating = keep(&failures, "replication", Arc::clone(&replication).serve_writes());
         let mut tasks = vec![
+            keep(&failures, "repairs", Arc::clone(&replication).repair()),
             keep(&failures, "heartbeats", reporter.run()),
             keep(&failures, "end of transactions", service.clone().settle_for_ever()),
             keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), office, sweep }.run()),
@@ -155,7 +169,7 @@ impl DataNode {
         ];
         tasks.extend(shards.iter().map(|shard| keep(&failures, "watch over a shard", shard.clone().watch())));
         let local = Arc::new(service.clone());
-        Ok(Self { identity, service, local, shards, tasks, failed, folder })
+        Ok(Self { identity, service, local, shards, tasks, replication, replicating, failed, folder })
     }
 
     /// Waits until the node cannot go on, and returns the reason: it was removed, it was started elsewhere, or one of
@@ -177,6 +191,12 @@ impl DataNode {
         DataNodeServer::new(self.service.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
             .max_encoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// The tonic service for other data nodes.
+    #[must_use]
+    pub fn replication_service(&self) -> ReplicationServer<ReplicationService> {
+        self.replication.service()
     }
 
     /// The service for callers in this process.
@@ -219,10 +239,13 @@ impl DataNode {
     /// Refuses new requests, waits for running ones, and closes the shards. Acknowledged writes are already on disk.
     pub async fn shutdown(self) {
         self.service.drain();
+        self.replication.drain();
         for task in &self.tasks {
             task.abort();
         }
         stop_shards(&self.shards).await;
+        self.replicating.abort();
+        self.replication.stop();
         info!(node = %self.identity.node, folder = %self.folder.path().display(), "stopped");
     }
 }
@@ -274,12 +297,12 @@ fn wanted_shards(shards: u16) -> u16 {
     }
 }
 
+/// The running shards, and the worst end that one of their logs had.
+type Started = (Vec<ShardHandle<Shard>>, LogEnd);
+
 /// Opens the shards and counts the start. A new folder gets its identity first, since files without one could not be
 /// assigned to any node. A folder in use is counted last, so that a start that fails on its files leaves it unchanged.
-async fn begin(
-    folder: &Folder,
-    options: &DataNodeOptions,
-) -> Result<(Identity, Vec<ShardHandle<Shard>>), DataNodeError> {
+async fn begin(folder: &Folder, options: &DataNodeOptions) -> Result<(Identity, Started), DataNodeError> {
     let wanted = wanted_shards(options.shards);
     let Some(known) = folder.check(options.cluster_id, options.node)? else {
         let identity = folder.begin(options.cluster_id, options.node, wanted)?;
@@ -290,9 +313,9 @@ async fn begin(
     {
         return Err(lost.into());
     }
-    let shards = start_shards(options, known.shards).await?;
+    let (shards, log_end) = start_shards(options, known.shards).await?;
     match folder.begin(options.cluster_id, options.node, wanted) {
-        Ok(identity) => Ok((identity, shards)),
+        Ok(identity) => Ok((identity, (shards, log_end))),
         Err(error) => {
             stop_shards(&shards).await;
             Err(error.into())
@@ -320,7 +343,7 @@ fn open_failure(error: EngineError) -> String {
     format!("{error}{remedy}")
 }
 
-async fn start_shards(options: &DataNodeOptions, count: u16) -> Result<Vec<ShardHandle<Shard>>, DataNodeError> {
+async fn start_shards(options: &DataNodeOptions, count: u16) -> Result<Started, DataNodeError> {
     let open_files_max = segments_open_max(raise_open_files(), count);
     let started = (0..count).map(|shard| {
         let shard_options = ShardOptions { open_files_max, ..shard_options(options, ShardId(shard)) };
@@ -329,10 +352,11 @@ async fn start_shards(options: &DataNodeOptions, count: u16) -> Result<Vec<Shard
             let (handle, report) = start_shard(ShardId(shard), open).await.map_err(DataNodeError::Shard)?;
             info!(shard, ?report, "shard opened");
             end_with(&handle).await?;
-            Ok::<_, DataNodeError>(handle)
+            Ok::<_, DataNodeError>((handle, report.cut.is_some()))
         }
     });
-    try_join_all(started).await
+    let (shards, cuts): (Vec<_>, Vec<bool>) = try_join_all(started).await?.into_iter().unzip();
+    Ok((shards, if cuts.contains(&true) { LogEnd::Unreadable } else { LogEnd::Whole }))
 }
 
 /// Ends the process when a shard's log can no longer be trusted, as after a failed sync. A sync is never retried.
@@ -376,15 +400,19 @@ fn segments_open_max(files: u64, shards: u16) -> usize {
     usize::try_from(each).unwrap_or(usize::MAX).clamp(SEGMENTS_OPEN_MIN, SEGMENTS_OPEN_MAX)
 }
 
-/// Announces the new incarnation to the catalog, which raises the epoch of every chunk that this node leads (R3).
+/// Announces the new incarnation to the catalog, which raises the epoch of every chunk on this node (R3).
 /// Repeats this without a limit: without meta the node could serve nothing.
-async fn announce(options: &DataNodeOptions, identity: &Identity) -> Result<CatalogVersion, DataNodeError> {
+async fn announce(
+    options: &DataNodeOptions,
+    identity: &Identity,
+    log_end: LogEnd,
+) -> Result<CatalogVersion, DataNodeError> {
     let command = Command::StartNode {
         start: Start::unmarked(identity.node, identity.incarnation),
         address: options.address.clone(),
         sql_address: None,
         shards: identity.shards,
-        log_end: meridian_proto::replicas::LogEnd::Whole,
+        log_end,
     };
     loop {
         let proposed = options.cluster.meta.propose(command.clone(), Instant::now() + START_WAIT).await;
@@ -395,7 +423,11 @@ async fn announce(options: &DataNodeOptions, identity: &Identity) -> Result<Cata
                 let view = options.cluster.catalog.wait_for(version, Instant::now() + START_WAIT).await;
                 match view {
                     Ok(view) => {
-                        info!(name = options.name, chunks = copies_on(&view, identity.node), "known to the catalog");
+                        info!(
+                            name = options.name,
+                            chunks = view.chunks_on(identity.node).count(),
+                            "known to the catalog"
+                        );
                         return Ok(version);
                     }
                     Err(error) => warn!(%error, "the catalog has not arrived yet"),

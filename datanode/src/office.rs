@@ -1,7 +1,8 @@
-//! The chunks that this node leads. Before their first use it takes office for them (R3): it learns the chunk's epoch
-//! in this incarnation, then asks for a timestamp, and opens the chunk with it.
+//! Gives this node's replicas their roles. A primary takes office before the chunk's first use (R3): it learns the
+//! chunk's epoch in this incarnation, then asks for a timestamp, and opens the chunk with it. A chunk with several
+//! replicas is opened in each epoch without a request, since joins and waiting writes depend on that.
 
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -10,25 +11,30 @@ use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
 use meridian_client::cluster::{CatalogView, Cluster, MetaClient};
 use meridian_engine::{ChunkSpec, Shard, SortKey};
-use meridian_proto::catalog::{Chunk, Table};
-use meridian_proto::replicas::ReplicaSet;
+use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, Ts};
+use tokio::sync::Notify;
 use tokio::time::Instant;
+use tracing::debug;
 
 use crate::bridge::{Lane, ShardHandle};
 use crate::gates::Gates;
+use crate::locks::Locks;
+use crate::readers::Readers;
 use crate::request::ChunkRef;
 
 /// Longest wait for a view as new as the one behind a request.
 const CATALOG_WAIT: Duration = Duration::from_secs(2);
 /// Longest wait for the timestamp that taking office needs. It is longer than an election.
 const ORACLE_WAIT: Duration = Duration::from_secs(10);
+/// Pause before chunks are opened again after a failure.
+const REOPEN_PAUSE: Duration = Duration::from_millis(200);
 
 /// How far a snapshot may lie above the newest timestamp seen here before the oracle is asked whether it has issued it.
 /// This is one window of timestamps: at a thousand statements a second, one question in 17 minutes.
 const SNAPSHOT_TRUST: u64 = 1_000_000;
 
-/// A chunk that this node leads by the newest view, with its table and its shard.
+/// A chunk with its table and its shard on this node.
 #[derive(Clone)]
 pub struct Seat {
     pub chunk: Arc<Chunk>,
@@ -45,6 +51,27 @@ pub struct Office {
     openings: Mutex<HashMap<ChunkId, Opening>>,
     /// The gates that writers of a chunk must pass.
     pub gates: Arc<Gates>,
+    pub locks: Arc<Locks>,
+    pub readers: Readers,
+    due: Arc<Due>,
+}
+
+/// Chunks that must be opened although the catalog has not changed them.
+#[derive(Default)]
+struct Due {
+    chunks: Mutex<BTreeSet<ChunkId>>,
+    noted: Notify,
+}
+
+impl Due {
+    fn note(&self, chunk: ChunkId) {
+        self.chunks.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk);
+        self.noted.notify_one();
+    }
+
+    fn take(&self) -> BTreeSet<ChunkId> {
+        std::mem::take(&mut *self.chunks.lock().unwrap_or_else(PoisonError::into_inner))
+    }
 }
 
 /// Client of the timestamp oracle, with the newest timestamp that it has returned.
@@ -62,18 +89,31 @@ impl Oracle {
 }
 
 /// An attempt to open a chunk, shared by all requests that wait for it.
-#[derive(Clone)]
 struct Opening {
     epoch: Epoch,
-    schema: SchemaVersion,
-    outcome: Shared<BoxFuture<'static, Result<(), Refusal>>>,
+    /// The schema that a primary logs. Other replicas and dropped chunks have theirs from the log.
+    schema: Option<SchemaVersion>,
+    outcome: Opened,
 }
+
+/// The outcome of an opening, which runs whether or not this is awaited.
+pub type Opened = Shared<BoxFuture<'static, Result<(), Refusal>>>;
 
 impl Office {
     #[must_use]
     pub fn new(node: NodeId, cluster: Cluster, shards: Vec<ShardHandle<Shard>>) -> Self {
         let oracle = Arc::new(Oracle { meta: cluster.meta.clone(), seen: AtomicU64::new(0) });
-        Self { node, cluster, oracle, shards, openings: Mutex::default(), gates: Arc::default() }
+        Self {
+            node,
+            cluster,
+            oracle,
+            shards,
+            openings: Mutex::default(),
+            gates: Arc::default(),
+            locks: Arc::default(),
+            readers: Readers::default(),
+            due: Arc::default(),
+        }
     }
 
     #[must_use]
@@ -132,53 +172,109 @@ impl Office {
         if chunk.epoch != epoch {
             return Err(Refusal::StaleEpoch { chunk: id, asked: epoch, current: chunk.epoch });
         }
-        if chunk.primary != self.node {
-            return Err(elsewhere());
-        }
-        let table = view.stored_table(chunk.table).ok_or_else(elsewhere)?;
-        let (_, shard) = view.shard_of(chunk).ok_or_else(elsewhere)?;
-        let shard = self.shards.get(usize::from(shard.0)).ok_or_else(elsewhere)?;
-        Ok(Seat { chunk: Arc::clone(chunk), table, shard: shard.clone() })
+        self.place(view, chunk).filter(|_| self.leads(chunk)).ok_or_else(elsewhere)
     }
 
-    /// Takes office for the chunk, unless this process already has in this epoch and with this schema.
-    pub async fn take(&self, seat: &Seat) -> Result<(), Refusal> {
-        let opening = self.opening(seat);
-        let outcome = opening.outcome.clone().await;
-        if outcome.is_err() {
-            // Forget the failed attempt, so that the next request tries again.
-            let mut openings = self.openings();
-            let same = |known: &Opening| known.outcome.ptr_eq(&opening.outcome);
-            if openings.get(&seat.chunk.id).is_some_and(same) {
-                openings.remove(&seat.chunk.id);
+    /// Whether this node may take office for the chunk.
+    pub fn leads(&self, chunk: &Chunk) -> bool {
+        chunk.primary == self.node && !chunk.suspects.contains(&self.node)
+    }
+
+    /// The place of an active chunk on this node, in whichever role.
+    pub fn place(&self, view: &CatalogView, chunk: &Arc<Chunk>) -> Option<Seat> {
+        let shard = self.shards.get(usize::from(view.shard_on(chunk, self.node)?.0))?;
+        Some(Seat { chunk: Arc::clone(chunk), table: view.stored_table(chunk.table)?, shard: shard.clone() })
+    }
+
+    /// Opens the chunk, unless this process already has in this epoch and with this schema.
+    pub fn take(&self, seat: &Seat) -> Opened {
+        let leads = self.leads(&seat.chunk);
+        self.opening(&seat.chunk, leads.then_some(seat.table.schema.version), || {
+            let oracle = leads.then(|| Arc::clone(&self.oracle));
+            open(self.node, oracle, Arc::clone(&self.locks), seat.clone()).boxed()
+        })
+    }
+
+    /// Gives this node's replica the role that the view has for it.
+    pub fn follow(&self, view: &CatalogView, chunk: &Arc<Chunk>) -> Opened {
+        match self.place(view, chunk).filter(|_| chunk.state == ChunkState::Active) {
+            Some(seat) => self.take(&seat),
+            None => self.opening(chunk, None, || open_dropped(self.shards.clone(), Arc::clone(chunk)).boxed()),
+        }
+    }
+
+    /// Takes office for a dropped chunk, which still answers for its decisions (R14).
+    pub async fn take_dropped(&self, id: ChunkId) -> Result<(), Refusal> {
+        let view = self.cluster.catalog.current();
+        let chunk = view.dropping(id).filter(|chunk| self.leads(chunk));
+        self.follow(&view, chunk.ok_or(Refusal::NotPrimary { chunk: id, known: view.version() })?).await
+    }
+
+    /// Opens replicas as the catalog changes, for as long as the node runs.
+    pub async fn follow_catalog(self: Arc<Self>) {
+        for shard in &self.shards {
+            let pending =
+                shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.chunks_with_pending()) }).await;
+            pending.into_iter().flatten().for_each(|chunk| self.due.note(chunk));
+        }
+        let (mut views, mut older) = (self.cluster.catalog.subscribe(), Arc::<CatalogView>::default());
+        loop {
+            let view = Arc::clone(&views.borrow_and_update());
+            self.follow_changes(&view, &older);
+            older = view;
+            let due = self.due.noted.notified().then(|()| tokio::time::sleep(REOPEN_PAUSE));
+            tokio::select! {
+                changed = views.changed() => if changed.is_err() { return },
+                () = due => {}
             }
         }
-        outcome
+    }
+
+    fn follow_changes(&self, view: &CatalogView, older: &CatalogView) {
+        let is_replicated_here = |chunk: &Chunk| chunk.lists(self.node) && chunk.is_replicated();
+        let changed = view.changed_chunks(older);
+        let changed = changed.filter(|chunk| is_replicated_here(chunk) || self.openings().contains_key(&chunk.id));
+        let due = self.due.take().into_iter().filter_map(|id| view.chunk(id).or_else(|| view.dropping(id)));
+        changed.chain(due).for_each(|chunk| drop(self.follow(view, chunk)));
+    }
+
+    /// Has a replica opened again. An epoch that began while its copy was arriving has found nothing to open.
+    pub fn reopen(&self, chunk: ChunkId) {
+        self.openings().remove(&chunk);
+        self.due.note(chunk);
     }
 
     /// Forgets a chunk whose files were deleted.
     pub fn forget(&self, chunk: ChunkId) {
         self.openings().remove(&chunk);
         self.gates.forget(chunk);
+        self.locks.resign(chunk);
     }
 
-    fn opening(&self, seat: &Seat) -> Opening {
-        let (epoch, schema) = (seat.chunk.epoch, seat.table.schema.version);
+    fn opening(
+        &self,
+        chunk: &Chunk,
+        schema: Option<SchemaVersion>,
+        open: impl FnOnce() -> BoxFuture<'static, Result<(), Refusal>>,
+    ) -> Opened {
+        let (id, epoch) = (chunk.id, chunk.epoch);
         let mut openings = self.openings();
-        if let Some(known) = openings.get(&seat.chunk.id)
-            && (known.epoch > epoch || known.epoch == epoch && known.schema >= schema)
+        if let Some(known) = openings.get(&id)
+            && (known.epoch, known.schema) >= (epoch, schema)
+            && known.outcome.peek().is_none_or(Result::is_ok)
         {
-            return known.clone();
+            return known.outcome.clone();
         }
-        // The attempt is a task of its own: canceling the request that began it must not fail the requests that joined
-        // it.
-        let task = tokio::spawn(open(Arc::clone(&self.oracle), seat.clone()));
-        let outcome = async move {
-            task.await.unwrap_or_else(|error| Err(Refusal::Unavailable(format!("the chunk was not opened: {error}"))))
-        };
-        let opening = Opening { epoch, schema, outcome: outcome.boxed().shared() };
-        openings.insert(seat.chunk.id, opening.clone());
-        opening
+        let (outcome, due) = (open().shared(), Arc::clone(&self.due));
+        openings.insert(id, Opening { epoch, schema, outcome: outcome.clone() });
+        // The attempt is a task of its own: canceling the request that began it must not stop it.
+        tokio::spawn(outcome.clone().map(move |opened| {
+            debug!(chunk = %id, %epoch, leads = schema.is_some(), ?opened, "opened");
+            if opened.is_err() {
+                due.note(id);
+            }
+        }));
+        outcome
     }
 
     fn openings(&self) -> MutexGuard<'_, HashMap<ChunkId, Opening>> {
@@ -186,23 +282,58 @@ impl Office {
     }
 }
 
-async fn open(oracle: Arc<Oracle>, seat: Seat) -> Result<(), Refusal> {
+impl Seat {
+    pub fn spec(&self, max_read: Ts) -> ChunkSpec {
+        ChunkSpec {
+            chunk: self.chunk.id,
+            table: self.table.id,
+            replicas: self.chunk.replicas(),
+            schema: self.table.schema.clone(),
+            sort: sort_key(&self.table),
+            max_read,
+        }
+    }
+}
+
+/// Opens an active chunk. Only its primary has an `oracle`.
+async fn open(node: NodeId, oracle: Option<Arc<Oracle>>, locks: Arc<Locks>, seat: Seat) -> Result<(), Refusal> {
     // R3: the timestamp is asked for only after the epoch is known. Any read at a lower timestamp went through the
     // former primary and is in order with its writes.
-    let (max_read, _) = oracle.timestamp(ORACLE_WAIT).await?;
-    let spec = ChunkSpec {
-        chunk: seat.chunk.id,
-        table: seat.table.id,
-        replicas: ReplicaSet::alone(seat.chunk.primary, seat.chunk.epoch),
-        schema: seat.table.schema.clone(),
-        sort: sort_key(&seat.table),
-        max_read,
+    let max_read = match oracle {
+        Some(oracle) => oracle.timestamp(ORACLE_WAIT).await?.0,
+        None => Ts(0),
     };
-    // The catalog allocates a chunk without its node, so the first request may come in any epoch.
-    let open = |shard: Shard| async move {
-        if shard.has_had(spec.chunk) { shard.open_chunk(spec).await } else { shard.create_chunk(spec).await }
+    let (id, spec) = (seat.chunk.id, seat.spec(max_read));
+    let open = move |shard: Shard| async move {
+        // A follower begins with a copy.
+        if shard.role(id).is_none() && !spec.replicas.in_sync.contains(&node) {
+            return Ok(());
+        }
+        // The catalog allocates a chunk without its nodes, so the first opening may come in any epoch.
+        let opened = shard.create_chunk(spec).await;
+        match shard.role(id) {
+            Some(role) if role.leads() && opened.is_ok() => locks.lead(id, shard.stages_of(id)),
+            Some(role) if role.leads() => {}
+            _ => locks.resign(id),
+        }
+        opened
     };
-    seat.shard.call(Lane::Write, open).await
+    // R25: the request that waits for the opening has sent nothing to the log yet.
+    seat.shard.call(Lane::Replication, open).await.map_err(|refusal| match refusal {
+        Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
+        refusal => refusal,
+    })
+}
+
+/// Opens a dropped chunk on whichever shard has it. Without its table the catalog cannot name that shard.
+async fn open_dropped(shards: Vec<ShardHandle<Shard>>, chunk: Arc<Chunk>) -> Result<(), Refusal> {
+    for shard in shards {
+        let (id, replicas) = (chunk.id, chunk.replicas());
+        shard
+            .call(Lane::Replication, move |shard: Shard| async move { shard.open_dropped(id, replicas).await })
+            .await?;
+    }
+    Ok(())
 }
 
 /// Sort key of a table: by series, as the space key separates them, then by time.

@@ -1,7 +1,7 @@
 //! The exchange with meta's leader: heartbeats go there, orders come back. Also deletes chunks that the catalog no
 //! longer lists.
 
-use std::collections::HashSet;
+use std::collections::HashMap;
 use std::ffi::CString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
@@ -11,9 +11,9 @@ use std::time::Duration;
 
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_engine::Shard;
-use meridian_proto::catalog::{Chunk, NodeRole};
-use meridian_proto::{ChunkId, ClusterId, Incarnation, NodeId, Refusal, StartMark, wire};
-use tokio::sync::{Notify, mpsc};
+use meridian_proto::catalog::{ChunkState, NodeRole};
+use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Refusal, StartMark, wire};
+use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -21,6 +21,8 @@ use tracing::{debug, info, warn};
 
 use crate::bridge::{Lane, ShardHandle};
 use crate::office::Office;
+use crate::readers::EarlierReaders;
+use crate::replication::Replication;
 use crate::retire::retire_dropped;
 
 /// Default pause between heartbeats. Meta counts a node as dead after 2 s without one.
@@ -32,6 +34,8 @@ const SILENCE_HEARTBEATS: u32 = 4;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Pause between sweeps. Catalog changes come in bursts, and deleting old copies is not urgent.
 const SWEEP_PAUSE: Duration = Duration::from_secs(5);
+/// Longest time for which a replica that has moved away is kept for running scans.
+const READERS_WAIT: Duration = Duration::from_secs(600);
 const CONFIRM_WAIT: Duration = Duration::from_secs(10);
 /// Reports queued for sending. A newer report replaces a queue of old ones.
 const REPORTS_MAX: usize = 2;
@@ -47,10 +51,60 @@ pub struct Reporter {
     pub directory: PathBuf,
     /// Notified when meta orders a chunk to be removed.
     pub sweep: Arc<Notify>,
+    pub office: Arc<Office>,
+    pub replication: Arc<Replication>,
+    pub observed: watch::Sender<Observed>,
+}
+
+/// The part of a report that comes from the shards. It is gathered apart, so that a busy shard delays no heartbeat.
+#[derive(Clone, Default)]
+pub struct Observed {
+    is_full: bool,
+    log_ends: Vec<wire::ReportedLogEnd>,
 }
 
 impl Reporter {
     pub async fn run(self) {
+        futures::future::join(self.report_for_ever(), self.observe_for_ever()).await;
+    }
+
+    async fn observe_for_ever(&self) {
+        loop {
+            if let Ok(observed) = self.observe().await {
+                self.observed.send_replace(observed);
+            }
+            tokio::time::sleep(self.heartbeat).await;
+        }
+    }
+
+    async fn observe(&self) -> Result<Observed, Refusal> {
+        let (mut is_full, mut log_ends) = (false, self.suspected_logs());
+        for shard in self.office.shards() {
+            let look = move |shard: Shard| async move {
+                for report in &mut log_ends {
+                    if let Some((epoch, end)) = shard.log_end(ChunkId(report.chunk)) {
+                        (report.epoch, report.end_epoch, report.end_lsn) = (epoch.0, end.epoch.0, end.lsn.0);
+                    }
+                }
+                Ok((is_full || shard.is_read_only(), log_ends))
+            };
+            (is_full, log_ends) = shard.call(Lane::Control, look).await?;
+        }
+        Ok(Observed { is_full, log_ends })
+    }
+
+    /// An empty log for each chunk of which this node is a suspect (R27). Only a dropped chunk may stay without files.
+    fn suspected_logs(&self) -> Vec<wire::ReportedLogEnd> {
+        let view = self.cluster.catalog.current();
+        let all = view.chunks_on(self.node).chain(view.all_dropping());
+        let empty = all.filter(|chunk| chunk.suspects.contains(&self.node)).map(|chunk| {
+            let epoch = if chunk.state == ChunkState::Dropping { chunk.epoch.0 } else { 0 };
+            wire::ReportedLogEnd { chunk: chunk.id.0, epoch, end_epoch: 0, end_lsn: 0 }
+        });
+        empty.collect()
+    }
+
+    async fn report_for_ever(&self) {
         loop {
             if let Some(address) = self.cluster.meta.pick_member() {
                 if let Err(status) = self.report_to(&address).await {
@@ -115,6 +169,7 @@ impl Reporter {
         let access_nodes = view.nodes().filter(|node| node.role == NodeRole::Access);
         let access_nodes =
             access_nodes.map(|node| wire::AccessStart { node: node.id.0, incarnation: node.incarnation.0 }).collect();
+        let Observed { is_full, log_ends } = self.observed.borrow().clone();
         wire::NodeReport {
             node: self.node.0,
             incarnation: self.incarnation.0,
@@ -124,7 +179,9 @@ impl Reporter {
             cluster_id: self.cluster_id.to_string(),
             mark: StartMark::NONE.0,
             access_nodes,
-            ..Default::default()
+            log_ends,
+            copies: self.replication.copy_progress(),
+            is_full,
         }
     }
 }
@@ -159,12 +216,16 @@ pub struct Sweeper {
     pub sweep: Arc<Notify>,
 }
 
+/// Replicas that have moved away, each with the time at which this was seen and the scans that ran then.
+type Moved = HashMap<ChunkId, (Instant, EarlierReaders)>;
+
 impl Sweeper {
     /// Sweeps at the start and after each change of the catalog, for as long as the node runs.
     pub async fn run(self) {
         let mut views = self.cluster.catalog.subscribe();
+        let mut moved = Moved::new();
         loop {
-            let is_rest = self.sweep_once().await.unwrap_or_else(|error| {
+            let is_rest = self.sweep_once(&mut moved).await.unwrap_or_else(|error| {
                 warn!(%error, "chunks that are no more were not removed; trying again later");
                 true
             });
@@ -180,15 +241,16 @@ impl Sweeper {
     }
 
     /// One sweep. Returns true when some work is left and must be retried.
-    async fn sweep_once(&self) -> Result<bool, Refusal> {
+    async fn sweep_once(&self, moved: &mut Moved) -> Result<bool, Refusal> {
         let view = self.cluster.catalog.current();
-        let is_rest = retire_dropped(self.node, &self.cluster, &self.office, &view).await?;
+        let mut is_rest = retire_dropped(self.node, &self.cluster, &self.office, &view).await?;
         let view = self.cluster.catalog.current();
         let mut gone = Vec::new();
         for shard in self.office.shards() {
             let chunks = shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.chunks()) }).await?;
             gone.extend(chunks.into_iter().filter(|chunk| !self.is_listed(&view, *chunk)).map(|chunk| (shard, chunk)));
         }
+        moved.retain(|chunk, _| view.chunk(*chunk).is_some_and(|known| !known.lists(self.node)));
         if gone.is_empty() {
             return Ok(is_rest);
         }
@@ -198,34 +260,45 @@ impl Sweeper {
         let (_, version) = self.cluster.meta.timestamp(deadline).await?;
         let view = self.cluster.catalog.wait_for(version, deadline).await?;
         for (shard, chunk) in gone {
-            if !self.is_listed(&view, chunk) {
-                self.remove(shard, chunk).await?;
+            if self.is_listed(&view, chunk) {
+                continue;
             }
+            let epoch = view.chunk(chunk).map(|known| known.epoch);
+            if epoch.is_some() && self.may_be_read(moved, chunk) {
+                is_rest = true;
+                continue;
+            }
+            self.remove(shard, chunk, epoch).await?;
+            moved.remove(&chunk);
         }
         Ok(is_rest)
     }
 
     fn is_listed(&self, view: &CatalogView, chunk: ChunkId) -> bool {
         let known = view.chunk(chunk).or_else(|| view.dropping(chunk));
-        known.is_some_and(|chunk| has_copy(chunk, self.node))
+        known.is_some_and(|chunk| chunk.lists(self.node))
     }
 
-    async fn remove(&self, shard: &ShardHandle<Shard>, chunk: ChunkId) -> Result<(), Refusal> {
-        shard.call(Lane::Write, move |shard: Shard| async move { shard.remove_chunk(chunk).await }).await?;
-        self.office.forget(chunk);
-        info!(%chunk, "removed a chunk that the catalog lists no more");
+    fn may_be_read(&self, moved: &mut Moved, chunk: ChunkId) -> bool {
+        let (since, readers) = moved.entry(chunk).or_insert_with(|| (Instant::now(), self.office.readers.so_far()));
+        !readers.have_ended() && since.elapsed() < READERS_WAIT
+    }
+
+    /// Removes a replica that is not listed in this epoch, or whose chunk is dropped.
+    async fn remove(&self, shard: &ShardHandle<Shard>, chunk: ChunkId, epoch: Option<Epoch>) -> Result<(), Refusal> {
+        let remove = move |shard: Shard| async move {
+            // R15: in a later epoch the chunk may have come back.
+            if shard.log_end(chunk).zip(epoch).is_some_and(|((known, _), unlisted)| known > unlisted) {
+                return Ok(false);
+            }
+            shard.remove_chunk(chunk).await.map(|()| true)
+        };
+        if shard.call(Lane::Write, remove).await? {
+            self.office.forget(chunk);
+            info!(%chunk, "removed a chunk that the catalog lists no more");
+        }
         Ok(())
     }
-}
-
-fn has_copy(chunk: &Chunk, node: NodeId) -> bool {
-    chunk.in_sync.contains(&node) || chunk.followers.contains(&node)
-}
-
-/// Number of chunks of which `node` has a copy, for the log at start.
-#[must_use]
-pub fn copies_on(view: &CatalogView, node: NodeId) -> usize {
-    view.chunks().filter(|chunk| has_copy(chunk, node)).map(|chunk| chunk.id).collect::<HashSet<_>>().len()
 }
 
 #[cfg(test)]

@@ -25,6 +25,8 @@ pub struct ChunkRef {
 pub struct WriteCall {
     pub version: CatalogVersion,
     pub write: Write,
+    /// Whether the write relies on locks in its chunk.
+    pub has_locks: bool,
 }
 
 pub struct LockCall {
@@ -43,6 +45,7 @@ pub struct UndoCall {
     pub chunk: ChunkRef,
     pub transaction: TransactionId,
     pub from: CommandId,
+    pub pieces: u32,
 }
 
 pub struct DecideCall {
@@ -121,7 +124,7 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             rows: wire.rows,
             deleted: wire.deleted.map(deleted_rows).transpose()?,
         };
-        Ok(Self { version: CatalogVersion(wire.catalog_version), write })
+        Ok(Self { version: CatalogVersion(wire.catalog_version), write, has_locks: wire.has_locks })
     }
 }
 
@@ -154,6 +157,7 @@ impl TryFrom<wire::UndoRequest> for UndoCall {
             chunk: chunk_ref(wire.chunk)?,
             transaction: transaction(wire.transaction)?,
             from: CommandId(wire.from),
+            pieces: wire.pieces,
         })
     }
 }
@@ -310,7 +314,7 @@ pub fn check_wire_version(version: u32) -> Result<(), Refusal> {
     protocol(format!("the message has wire version {version}, this node speaks {WIRE_VERSION}"))
 }
 
-fn chunk_ref(wire: Option<wire::ChunkRef>) -> Result<ChunkRef, Refusal> {
+pub fn chunk_ref(wire: Option<wire::ChunkRef>) -> Result<ChunkRef, Refusal> {
     let wire = required(wire, "a message without chunk")?;
     Ok(ChunkRef { chunk: ChunkId(wire.chunk), epoch: Epoch(wire.epoch) })
 }

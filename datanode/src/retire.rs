@@ -47,6 +47,7 @@ pub async fn retire_dropped(
 }
 
 async fn retire(cluster: &Cluster, office: &Office, chunk: ChunkId) -> Result<(), Refusal> {
+    office.take_dropped(chunk).await?;
     for shard in office.shards() {
         let retire = move |shard: Shard| async move { shard.retire_chunk(chunk).await };
         let Some(verdicts) = shard.call(Lane::Write, retire).await? else { continue };

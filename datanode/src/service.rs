@@ -14,7 +14,9 @@ use futures::future::{join_all, try_join_all};
 use futures::stream::{self, Stream};
 use futures::{StreamExt, TryStreamExt};
 use meridian_client::cluster::{CatalogView, Cluster, LocalDataNode, PlanObject, ScanPart, ScanParts};
-use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, ScanStatistics, Shard, ShardStatus};
+use meridian_engine::{
+    Answer as Outcome, Decide, Decision, Question, Resolve, ScanStatistics, Shard, ShardStatus, Undo,
+};
 use meridian_fragment::leaf_of;
 use meridian_proto::rows::encode_rows;
 use meridian_proto::wire::data_node_server::DataNode as DataNodeService;
@@ -27,9 +29,11 @@ use tonic::{Request, Response, Status};
 use tracing::debug;
 
 use crate::bridge::{Answer, Lane, Place, ShardHandle};
-use crate::locks::Locks;
+use crate::locks::{Locks, lost_locks};
 use crate::office::{Office, Seat};
+use crate::readers::Reading;
 use crate::renewals::Renewals;
+use crate::replication::Healer;
 use crate::request::{
     ChunkRef, ChunkSizesCall, DecideCall, LockCall, MaintainCall, OutcomeCall, ResolveCall, ScanCall, SealCall,
     UndoCall, WriteCall, check_wire_version, transaction,
@@ -75,7 +79,8 @@ pub(crate) struct Inner {
     draining: AtomicBool,
     /// Renewals by gateways, and transactions that their holder does not know.
     pub(crate) renewals: Renewals,
-    pub(crate) locks: Locks,
+    pub(crate) locks: Arc<Locks>,
+    healer: Arc<Healer>,
 }
 
 impl Service {
@@ -85,13 +90,14 @@ impl Service {
         incarnation: Incarnation,
         cluster: Cluster,
         office: Arc<Office>,
+        healer: Arc<Healer>,
         runtimes: Vec<Arc<RuntimeEnv>>,
     ) -> Self {
         let room = || Semaphore::new(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
         let write_bytes = office.shards().iter().map(|_| room()).collect();
         let rewrites = office.shards().iter().map(|_| Semaphore::new(1)).collect();
         let draining = AtomicBool::new(false);
-        let renewals = Renewals::default();
+        let (renewals, locks) = (Renewals::default(), Arc::clone(&office.locks));
         Self(Arc::new(Inner {
             node,
             incarnation,
@@ -102,7 +108,8 @@ impl Service {
             rewrites,
             draining,
             renewals,
-            locks: Locks::default(),
+            locks,
+            healer,
         }))
     }
 
@@ -267,8 +274,13 @@ impl Inner {
         // R17: the pass moves to the shard with the rows. It is returned only when they are durable, even if the
         // caller is gone.
         let pass = self.office.gates.enter(chunk).await?;
+        let has_lost_locks = call.has_locks && !self.locks.holds(write.chunk, write.transaction);
         let append = move |shard: Shard| async move {
             let _pass = pass;
+            // R21: another transaction may have taken the keys since. A write that is in the log already stands.
+            if has_lost_locks && !shard.has_write(&write)? {
+                return Err(lost_locks());
+            }
             shard.write(write).await
         };
         let written = seat.shard.call(Lane::Write, append).await?;
@@ -307,9 +319,9 @@ impl Inner {
 
     async fn undo(&self, call: UndoCall) -> Result<(), Refusal> {
         let seat = self.seat(call.version, call.chunk).await?;
-        let UndoCall { chunk, transaction, from, .. } = call;
-        let undo = move |shard: Shard| async move { shard.undo(chunk.chunk, chunk.epoch, transaction, from).await };
-        seat.shard.call(Lane::Write, undo).await
+        let UndoCall { chunk: ChunkRef { chunk, epoch }, transaction, from, pieces, .. } = call;
+        let undo = Undo { chunk, epoch, transaction, from, pieces };
+        seat.shard.call(Lane::Write, move |shard: Shard| async move { shard.undo(undo).await }).await
     }
 
     async fn seal(&self, call: SealCall) -> Result<wire::SealResponse, Refusal> {
@@ -342,7 +354,7 @@ impl Inner {
     }
 
     async fn scan(self: &Arc<Self>, call: ScanCall) -> Result<Results, Refusal> {
-        let started = Instant::now();
+        let (started, _reading) = (Instant::now(), self.office.readers.enter());
         let seats = self.scan_seats(&call).await?;
         self.office.check_snapshot(call.snapshot).await?;
         // `scan_seats` has checked that all chunks lie on the shard that the request names.
@@ -352,7 +364,7 @@ impl Inner {
         let run = move |shard: Shard, place: Place| begin_and_run(shard, place, work, chunks, sender);
         let answer = Some(shard.submit_scan(run).await?);
         let service = Arc::clone(self);
-        Ok(Results { service, shard, call, batches, answer, rest: VecDeque::new(), done: None, started })
+        Ok(Results { service, shard, call, batches, answer, rest: VecDeque::new(), done: None, started, _reading })
     }
 
     fn work(&self, call: &ScanCall, chunks: Vec<ChunkRead>) -> ScanWork {
@@ -396,6 +408,10 @@ impl Inner {
         let seats = try_join_all(call.chunks.iter().map(|chunk| self.office.locate(&view, *chunk))).await?;
         let mut by_shard: BTreeMap<ShardId, (ShardHandle<Shard>, Vec<ChunkId>)> = BTreeMap::new();
         for seat in seats {
+            // A new primary counts its last rows only when it has taken office.
+            if seat.chunk.is_replicated() {
+                self.office.take(&seat).await?;
+            }
             let shard = seat.shard.shard();
             by_shard.entry(shard).or_insert_with(|| (seat.shard, Vec::new())).1.push(seat.chunk.id);
         }
@@ -551,7 +567,8 @@ impl Inner {
             transaction: Some(transaction.into()),
             snapshot: snapshot.0,
         };
-        let response = self.cluster.outcome(chunk.primary, request, deadline).await;
+        let response = self.cluster.outcome(chunk.primary, request, deadline);
+        let response = self.cluster.at_primary(chunk.primary, holder, response).await;
         outcome_of(response.map_err(|error| error.refusal)?).map(Heard::Outcome)
     }
 
@@ -689,6 +706,7 @@ struct Results {
     rest: VecDeque<RecordBatch>,
     done: Option<wire::ScanStatistics>,
     started: Instant,
+    _reading: Reading,
 }
 
 impl Results {
@@ -705,6 +723,11 @@ impl Results {
                 ran = answer => ran,
             };
             self.answer = None;
+            if let Err(Refusal::Corruption(damage)) = &ran
+                && self.service.healer.heal_for_scan(&self.shard, &self.call.chunks).await
+            {
+                return Err(Refusal::Unavailable(format!("another replica takes over, since {damage}")));
+            }
             let ran = ran.inspect_err(|error| debug!(query = self.call.query, %error, "scan failed"))?;
             match ran {
                 Ran::Done(finished) => {

@@ -26,7 +26,7 @@ impl Inner {
         let view = self.cluster.catalog.current();
         let known = view.chunk(chunk).ok_or(Refusal::Dropping(chunk))?;
         let table = view.table(known.table).ok_or(Refusal::Dropping(chunk))?;
-        let (_, shard) = view.shard_of(known).ok_or(Refusal::Dropping(chunk))?;
+        let shard = view.shard_on(known, self.node).ok_or(Refusal::Dropping(chunk))?;
         let shard = &self.office.shards()[usize::from(shard.0)];
         let read = move |shard: Shard| async move { shard.staged_rows(chunk, transaction).await };
         let batches = shard.call(Lane::Scan, read).await?;

@@ -31,8 +31,6 @@ impl Service {
     /// Ends abandoned transactions for as long as the node runs.
     pub async fn settle_for_ever(self) {
         let mut first_seen = FirstSeen::new();
-        let found = self.0.open_stages().await;
-        self.0.locks.presume(found.iter().map(|stage| (stage.chunk, stage.transaction)).collect());
         loop {
             tokio::time::sleep(LOOK_EVERY).await;
             self.0.settle_once(&mut first_seen).await;
@@ -43,10 +41,14 @@ impl Service {
 impl Inner {
     async fn settle_once(&self, first_seen: &mut FirstSeen) {
         let now = Instant::now();
-        let stages = self.open_stages().await;
+        // Read first: a lock that is presumed later may belong to a stage that the list lacks.
+        let presumed = self.locks.presumed();
+        let mut stages = self.open_stages().await;
+        // A backup hears no renewals, so a gateway's silence counts only from the promotion on.
+        stages.retain(|stage| self.is_primary_of(stage.chunk));
         let open: HashSet<_> = stages.iter().map(|stage| (stage.chunk, stage.transaction)).collect();
         first_seen.retain(|key, _| open.contains(key));
-        self.locks.keep_presumed(&open);
+        self.locks.release_presumed(&(&presumed - &open));
         self.unlock_silent(now);
         let is_due = |stage: &OpenStage| {
             let since = *first_seen.entry((stage.chunk, stage.transaction)).or_insert(now);
@@ -61,11 +63,17 @@ impl Inner {
         });
         settled.await;
         for (holder, transaction) in self.renewals.take_unknown(now) {
-            if let Err(error) = self.abort_here(holder, transaction).await {
+            if self.is_primary_of(holder)
+                && let Err(error) = self.abort_here(holder, transaction).await
+            {
                 debug!(%transaction, %holder, %error, "not aborted yet");
                 self.renewals.note_unknown(holder, transaction, now - SILENCE_MAX);
             }
         }
+    }
+
+    fn is_primary_of(&self, chunk: ChunkId) -> bool {
+        self.cluster.catalog.current().chunk(chunk).is_some_and(|chunk| chunk.primary == self.node)
     }
 
     async fn open_stages(&self) -> Vec<OpenStage> {
@@ -131,6 +139,7 @@ impl Inner {
 
     /// Ends a transaction at a holder whose table was dropped. An undecided transaction is aborted.
     pub(crate) async fn abandon(&self, holder: ChunkId, transaction: TransactionId) -> Result<Decision, Refusal> {
+        self.office.take_dropped(holder).await?;
         for shard in self.office.shards() {
             let abandon = move |shard: Shard| async move { shard.abandon(holder, transaction).await };
             if let Some(decision) = shard.call(Lane::Write, abandon).await? {

@@ -212,7 +212,16 @@ async fn bad_requests_are_refused_by_name() {
     assert!(refusal.to_string().contains("lies on shard"), "{refusal}");
     let refusal = lab.scan(wire::ScanRequest { plan: vec![1; 40], ..scan.clone() }, &schema).await.unwrap_err();
     assert!(matches!(refusal, Refusal::Protocol(_)), "{refusal}");
-    assert_eq!(lab.scan(scan, &schema).await.unwrap().0.len(), 0);
+    assert_eq!(lab.scan(scan.clone(), &schema).await.unwrap().0.len(), 0);
+
+    // R4: a read in the future would lift later commits above the snapshots of new statements.
+    let refusal = lab.scan(wire::ScanRequest { snapshot: u64::MAX / 2, ..scan }, &schema).await.unwrap_err();
+    assert!(matches!(refusal, Refusal::Snapshot { .. }), "{refusal}");
+    // R21: a write whose locks are lost is refused, unless the log has it already.
+    let locked = wire::WriteRequest { has_locks: true, ..good.clone() };
+    assert!(matches!(refused(locked.clone()).await, Refusal::Aborted(_)));
+    assert_eq!(lab.write(good).await.unwrap().commit, lab.write(locked).await.unwrap().commit);
+    assert_eq!(lab.rows(&table, &[chunk]).await, expected(0..10, "a"));
     lab.stop().await;
 }
 

@@ -4,6 +4,7 @@
 //! Modules in order; each uses only those above it.
 
 pub(crate) mod prune;
+mod gathered;
 pub(crate) mod source;
 
 pub(crate) mod remote_scan;

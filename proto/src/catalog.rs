@@ -157,6 +157,12 @@ impl Chunk {
         self.nodes().any(|listed| listed == node)
     }
 
+    /// Whether the primary has a backup or a follower.
+    #[must_use]
+    pub fn is_replicated(&self) -> bool {
+        self.in_sync.len() + self.followers.len() > 1
+    }
+
     /// Whether exactly the wanted nodes are in sync.
     #[must_use]
     pub fn is_settled(&self) -> bool {

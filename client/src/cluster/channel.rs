@@ -56,8 +56,10 @@ pub struct Channels {
 
 /// The kind of traffic on a connection. Each kind has its own connection to an address.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-enum Traffic {
+pub enum Traffic {
     Calls,
+    Replication,
+    Copies,
     WideScans,
     NarrowScans,
 }
@@ -115,7 +117,9 @@ impl Channels {
         ScanChannel { channel: self.open(address, traffic), window }
     }
 
-    fn open(&self, address: &str, traffic: Traffic) -> Channel {
+    /// The channel for one kind of traffic to the node at `address`.
+    #[must_use]
+    pub fn open(&self, address: &str, traffic: Traffic) -> Channel {
         let mut pool = self.pool();
         let key = (address.to_owned(), traffic);
         if let Some(channel) = pool.open.get(&key) {
@@ -169,7 +173,7 @@ impl Channels {
 impl Traffic {
     fn window_bytes(self) -> u32 {
         match self {
-            Self::Calls => STREAM_WINDOW_BYTES,
+            Self::Calls | Self::Replication | Self::Copies => STREAM_WINDOW_BYTES,
             Self::WideScans => WIDE_WINDOW_BYTES,
             Self::NarrowScans => NARROW_WINDOW_BYTES,
         }

@@ -97,6 +97,12 @@ impl Coordinator {
         self.unacknowledged == 0
     }
 
+    /// Number of the pieces that were sent to a chunk.
+    #[must_use]
+    pub fn pieces_of(&self, chunk: ChunkId) -> u32 {
+        self.pieces.get(&chunk).copied().unwrap_or(0)
+    }
+
     /// Chunks with stages.
     pub fn participants(&self) -> impl Iterator<Item = ChunkId> + '_ {
         self.pieces.keys().copied()

@@ -236,7 +236,7 @@ impl Cluster {
         Ok(client_over(self.channels.channel(&self.address_of(node)?)))
     }
 
-    fn address_of(&self, node: NodeId) -> Result<String, Refusal> {
+    pub fn address_of(&self, node: NodeId) -> Result<String, Refusal> {
         let view = self.catalog.current();
         let known = view.node(node).map(|known| known.address.clone());
         known.ok_or_else(|| Refusal::Unavailable(format!("node {node} is not in the catalog")))
@@ -315,7 +315,7 @@ impl Cluster {
         SendError { refusal, ..error }
     }
 
-    fn tell(&self, node: NodeId) -> String {
+    pub(super) fn tell(&self, node: NodeId) -> String {
         match self.catalog.current().node(node) {
             Some(known) => format!("data node {} at {}", known.name, known.address),
             None => format!("data node {node}"),
@@ -329,7 +329,9 @@ fn client_over(channel: Channel) -> DataNodeClient<Channel> {
         .max_encoding_message_size(MESSAGE_BYTES_MAX)
 }
 
-fn is_dead(view: &CatalogView, node: NodeId) -> bool {
+/// Whether the catalog marks the node as dead.
+#[must_use]
+pub fn is_dead(view: &CatalogView, node: NodeId) -> bool {
     view.node(node).is_some_and(|node| node.state == NodeState::Dead)
 }
 

@@ -15,6 +15,7 @@ pub mod channel;
 pub mod coordinator;
 pub mod view;
 pub mod data;
+pub mod failover;
 pub mod meta;
 mod open;
 pub mod scan;

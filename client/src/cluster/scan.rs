@@ -81,7 +81,7 @@ impl ScanStream {
 }
 
 /// Replaces the node's schema, whose fields have other names.
-fn with_schema(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, Refusal> {
+pub fn with_schema(batch: &RecordBatch, schema: &SchemaRef) -> Result<RecordBatch, Refusal> {
     let options = RecordBatchOptions::new().with_row_count(Some(batch.num_rows()));
     RecordBatch::try_new_with_options(SchemaRef::clone(schema), batch.columns().to_vec(), &options)
         .map_err(|error| Refusal::Protocol(format!("a fragment returned other rows than those asked for: {error}")))

@@ -73,7 +73,7 @@ impl Cluster {
     ) -> Result<(SealState, Epoch), Refusal> {
         loop {
             let chunk = view.chunk(id).ok_or_else(|| Refusal::Conflict(format!("chunk {id} was dropped")))?;
-            let refusal = match self.seal(&view, chunk, deadline).await {
+            let refusal = match self.at_primary(chunk.primary, id, self.seal(&view, chunk, deadline)).await {
                 Ok(state) => return Ok((state, chunk.epoch)),
                 // A seal whose acknowledgement was lost does no harm: the chunk's node ends it.
                 Err(error) => error.refusal,

@@ -71,6 +71,7 @@ impl Subject {
         self.check(self.cluster == cluster, format_args!("call a node of cluster \"{cluster}\""))?;
         let call = path.trim_start_matches("/meridian.v1.");
         let is_allowed = match (self.holder, call.split_once('/')) {
+            (holder, Some(("Replication", _))) => holder.may_be(NodeRole::Data),
             (Holder::All | Holder::Access, _)
             | (Holder::Data, Some(("DataNode", _)))
             | (Holder::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => true,

@@ -238,7 +238,8 @@ impl Transaction {
         {
             self.confirm_old_locks().await?;
             let piece = self.core.only(chunk);
-            let request = self.inner.piece_request(self.id, piece, &part.rows, table.schema.version, stamp)?;
+            let mut request = self.inner.piece_request(self.id, piece, &part.rows, table.schema.version, stamp)?;
+            request.has_locks = self.has_locks_in(chunk);
             let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
                 self.failed = Some(refusal.clone());
             })?;
@@ -349,11 +350,11 @@ impl Transaction {
             self.holder = Some(holder);
             self.inner.open.note_holder(self.id.sequence.0, holder);
         }
-        let (inner, id) = (Arc::clone(&self.inner), self.id);
+        let (inner, id, has_locks) = (Arc::clone(&self.inner), self.id, self.has_locks_in(piece.chunk));
         self.pieces.spawn(async move {
             let response = match inner.piece_request(id, piece, &rows, schema_version, stamp) {
                 Ok(mut request) => {
-                    request.deleted = deleted;
+                    (request.deleted, request.has_locks) = (deleted, has_locks);
                     drop(rows);
                     inner.send_piece(piece, request).await
                 }
@@ -407,7 +408,8 @@ impl Transaction {
         if self.last_command.is_none_or(|last| last < from) {
             return Ok(());
         }
-        let undone = self.core.participants().map(|chunk| self.inner.undo(self.id, chunk, from));
+        let undone =
+            self.core.participants().map(|chunk| self.inner.undo(self.id, chunk, from, self.core.pieces_of(chunk)));
         let undone = join_all(undone).await.into_iter().find_map(Result::err);
         self.failed = undone.map(|error| error.refusal);
         self.check_failed()
@@ -489,6 +491,7 @@ impl Inner {
             mode: Some(mode),
             rows: encode_rows(rows)?,
             deleted: None,
+            has_locks: false,
         })
     }
 
@@ -555,7 +558,7 @@ impl Inner {
         self.until(chunk, Patience::background(), attempt).await.map(|_| ())
     }
 
-    async fn undo(&self, id: TransactionId, chunk: ChunkId, from: CommandId) -> Result<(), SendError> {
+    async fn undo(&self, id: TransactionId, chunk: ChunkId, from: CommandId, pieces: u32) -> Result<(), SendError> {
         let attempt = |route: Route, deadline| {
             let request = wire::UndoRequest {
                 wire_version: WIRE_VERSION,
@@ -563,6 +566,7 @@ impl Inner {
                 chunk: Some(route.chunk),
                 transaction: Some(wire_transaction(id)),
                 from: from.0,
+                pieces,
             };
             async move { self.cluster.undo(route.node, request, deadline).await }
         };
@@ -576,20 +580,28 @@ impl Inner {
         F: Fn(Route, Instant) -> Fut,
         Fut: Future<Output = Result<T, SendError>>,
     {
-        let mut sent = false;
+        // The epoch of the last attempt that may have been applied.
+        let mut sent_in = None;
         let mut pause = RETRY_PAUSE_MIN;
         loop {
             let view = self.cluster.catalog.current();
-            let error = match route(&view, chunk) {
-                Ok(route) => match attempt(route, patience.deadline).await {
-                    Ok(response) => return Ok(response),
-                    Err(error) => error,
-                },
-                Err(refusal) => SendError { refusal, sent: false },
+            let to = route(&view, chunk).map_err(|refusal| SendError { refusal, sent: sent_in.is_some() })?;
+            let error = match self.cluster.at_primary(to.node, chunk, attempt(to, patience.deadline)).await {
+                Ok(response) => return Ok(response),
+                // R25: a primary was deposed with the record in its log. Its successor knows the outcome.
+                Err(SendError { refusal: Refusal::OutcomeUnknown(reason), .. }) if to.is_replicated => {
+                    SendError { refusal: Refusal::Unavailable(reason), sent: true }
+                }
+                Err(error) => error,
             };
-            sent |= error.sent;
+            if error.sent {
+                sent_in = Some(to.chunk.epoch);
+            } else if matches!(error.refusal, Refusal::Aborted(_)) {
+                // This primary has looked into its log, which no attempt of an earlier epoch can reach any more.
+                sent_in.take_if(|epoch| *epoch < to.chunk.epoch);
+            }
             if !patience.allows(&error.refusal) || Instant::now() + pause >= patience.deadline {
-                return Err(SendError { refusal: error.refusal, sent });
+                return Err(SendError { refusal: error.refusal, sent: sent_in.is_some() });
             }
             debug!(%chunk, error = %error.refusal, "trying again");
             self.newer_view_or_pause(&view, pause).await;
@@ -635,6 +647,7 @@ struct Route {
     node: NodeId,
     chunk: wire::ChunkRef,
     version: CatalogVersion,
+    is_replicated: bool,
 }
 
 fn route(view: &CatalogView, chunk: ChunkId) -> Result<Route, Refusal> {
@@ -645,6 +658,7 @@ fn route(view: &CatalogView, chunk: ChunkId) -> Result<Route, Refusal> {
         node: chunk.primary,
         chunk: wire::ChunkRef { chunk: chunk.id.0, epoch: chunk.epoch.0 },
         version: view.version(),
+        is_replicated: chunk.is_replicated(),
     })
 }
 

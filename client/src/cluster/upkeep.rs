@@ -94,7 +94,8 @@ impl Cluster {
                 chunk: Some(reference(known)),
                 action: wire::MaintainAction::from(maintenance).into(),
             };
-            match self.maintain(known.primary, request, Instant::now() + MAINTAIN_WAIT).await {
+            let call = self.maintain(known.primary, request, Instant::now() + MAINTAIN_WAIT);
+            match self.at_primary(known.primary, chunk, call).await {
                 Ok(response) => {
                     let found_done = may_be_done && response.was_compressed == (maintenance != Maintenance::Decompress);
                     let changed = response.changed || found_done;
@@ -135,8 +136,8 @@ impl Cluster {
             catalog_version: view.version().0,
             chunks: chunks.iter().map(|chunk| reference(chunk)).collect(),
         };
-        let response = self.chunk_sizes(node, request, Instant::now() + SIZES_WAIT).await;
-        let response = response.map_err(|error| error.refusal)?;
+        let response = self.chunk_sizes(node, request, Instant::now() + SIZES_WAIT);
+        let response = self.at_primary(node, chunks[0].id, response).await.map_err(|error| error.refusal)?;
         if response.chunks.len() != chunks.len() {
             let (asked, answered) = (chunks.len(), response.chunks.len());
             return Err(Refusal::Protocol(format!("sizes of {answered} chunks for {asked}")));

@@ -9,7 +9,7 @@ use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_client::cluster::{CatalogView, Channels, Cluster, Fragment, PlanObject, ScanPart, ScanStream};
-use meridian_datanode::{DataNode, DataNodeOptions, HEARTBEAT, SCAN_BYTES_MAX_DEFAULT};
+use meridian_datanode::{DataNode, DataNodeOptions, HEARTBEAT, ReplicationOptions, SCAN_BYTES_MAX_DEFAULT};
 use meridian_fragment::{ChunkScanExec, FRAGMENT_VERSION, encode};
 use meridian_meta::{Bootstrap, Member, MemberOptions};
 use meridian_proto::catalog::{Cell, Chunk, NodeRole, Table};
@@ -101,6 +101,7 @@ impl Lab {
             page_cache_bytes_max: None,
             memory_wait: None,
             heartbeat: HEARTBEAT,
+            replication: ReplicationOptions { copy_rate: 0, scrub_rate: 0, scrub_pause: Duration::ZERO },
         }
     }
 
@@ -220,6 +221,7 @@ impl Lab {
             mode: Some(wire::write_request::Mode::OnePhase(wire::OnePhase {})),
             rows: encode_rows(rows).unwrap(),
             deleted: None,
+            has_locks: false,
         }
     }
 

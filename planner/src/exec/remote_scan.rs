@@ -150,12 +150,12 @@ impl ExecutionPlan for RemoteScanExec {
         if children.is_empty() { Ok(self) } else { internal_err!("a remote scan has no children") }
     }
 
-    fn execute(&self, partition: usize, _context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
+    fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
         let Some(target) = self.targets.targets.get(partition) else {
             return internal_err!("a remote scan has no partition {partition}");
         };
         let traffic = Arc::clone(&self.traffic[partition]);
-        let rows = self.source.open(target.clone(), Arc::clone(&self.fragment), self.schema(), traffic);
+        let rows = self.source.open(target.clone(), Arc::clone(&self.fragment), self.schema(), traffic, context);
         Ok(Box::pin(RecordBatchStreamAdapter::new(self.schema(), rows)))
     }
 

@@ -10,15 +10,19 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use datafusion::common::Result;
+use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use futures::StreamExt;
 use futures::stream::{self, BoxStream};
+use meridian_client::cluster::scan::with_schema;
 use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
 use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, encode};
-use meridian_proto::{CatalogVersion, CommandId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, ChunkId, CommandId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
+use super::gathered::run_gathered;
 use super::prune::{Target, route};
 use crate::sql::errors::external;
 
@@ -73,6 +77,7 @@ pub(crate) trait FragmentSource: fmt::Debug + Send + Sync {
         fragment: Arc<PlannedFragment>,
         schema: SchemaRef,
         traffic: Arc<Traffic>,
+        context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>>;
 }
 
@@ -139,22 +144,22 @@ impl FragmentSource for ClusterSource {
         fragment: Arc<PlannedFragment>,
         schema: SchemaRef,
         traffic: Arc<Traffic>,
+        context: Arc<TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>> {
         let run = Run {
             source: self.clone(),
             fragment,
             schema,
             traffic,
-            waiting: Some(target),
+            context,
+            waiting: vec![target],
+            gathered: None,
             current: None,
             deadline: None,
         };
         stream::try_unfold(run, |mut run| async move {
-            match run.next().await {
-                Ok(Some(batch)) => Ok(Some((batch, run))),
-                Ok(None) => Ok(None),
-                Err(refusal) => Err(external(refusal)),
-            }
+            let next = run.next().await;
+            next.map(|batch| batch.map(|batch| (batch, run)))
         })
         .boxed()
     }
@@ -166,8 +171,11 @@ struct Run {
     fragment: Arc<PlannedFragment>,
     schema: SchemaRef,
     traffic: Arc<Traffic>,
-    /// Target to which the fragment must be sent, at the start or after a change of the route.
-    waiting: Option<Target>,
+    context: Arc<TaskContext>,
+    /// Shards that have the chunks, at the start or after a change of the route.
+    waiting: Vec<Target>,
+    /// Rows of the fragment, if it runs at the gateway.
+    gathered: Option<SendableRecordBatchStream>,
     current: Option<Current>,
     /// End of the retries since the last successful answer.
     deadline: Option<Instant>,
@@ -181,15 +189,45 @@ struct Current {
 }
 
 impl Run {
-    async fn next(&mut self) -> Result<Option<RecordBatch>, Refusal> {
+    async fn next(&mut self) -> Result<Option<RecordBatch>> {
+        if let Some(batch) = self.next_remote().await.map_err(external)? {
+            return Ok(Some(batch));
+        }
+        if !self.waiting.is_empty() {
+            self.gathered = Some(self.gather()?);
+        }
+        let Some(rows) = &mut self.gathered else { return Ok(None) };
+        let Some(batch) = rows.next().await.transpose()? else { return Ok(None) };
+        with_schema(&batch, &self.schema).map(Some).map_err(external)
+    }
+
+    fn gather(&mut self) -> Result<SendableRecordBatchStream> {
+        let targets = std::mem::take(&mut self.waiting);
+        run_gathered(&self.fragment.encoded().map_err(external)?, &self.context, |leaf| {
+            let (schema, leaf) = (leaf.schema(), Arc::new(PlannedFragment::new(leaf)));
+            let open = |target| -> SendableRecordBatchStream {
+                let (traffic, context) = (Arc::clone(&self.traffic), Arc::clone(&self.context));
+                let rows = self.source.open(target, Arc::clone(&leaf), Arc::clone(&schema), traffic, context);
+                Box::pin(RecordBatchStreamAdapter::new(Arc::clone(&schema), rows))
+            };
+            targets.into_iter().map(open).collect()
+        })
+    }
+
+    /// The next rows of a shard; `None` at their end, or when the chunks are no longer on one shard.
+    async fn next_remote(&mut self) -> Result<Option<RecordBatch>, Refusal> {
         loop {
             let Some(mut current) = self.current.take() else {
-                let Some(target) = self.waiting.take() else { return Ok(None) };
+                if self.waiting.len() != 1 {
+                    return Ok(None);
+                }
+                let target = self.waiting.remove(0);
                 self.start(target).await?;
                 continue;
             };
             let bytes = current.stream.bytes();
-            match current.stream.next().await {
+            let (node, chunk) = (current.target.node, first_chunk(&current.target));
+            match self.source.cluster.read_at_primary(node, chunk, current.stream.next()).await {
                 Ok(Some(ScanPart::Done(statistics))) => {
                     self.traffic.note_remote(&statistics);
                     self.current = Some(current);
@@ -220,7 +258,8 @@ impl Run {
     async fn start(&mut self, target: Target) -> Result<(), Refusal> {
         let started = Instant::now();
         let request = self.request(&target);
-        match self.source.cluster.scan(target.node, request, self.fragment.as_ref(), &self.schema).await {
+        let scan = Box::pin(self.source.cluster.scan(target.node, request, self.fragment.as_ref(), &self.schema));
+        match self.source.cluster.read_at_primary(target.node, first_chunk(&target), scan).await {
             Ok(stream) => {
                 self.current = Some(Current { target, started, stream, has_returned: false });
                 Ok(())
@@ -247,13 +286,7 @@ impl Run {
                 .ok_or_else(|| Refusal::Conflict(format!("chunk {id} was dropped while the statement ran")))?;
             chunks.push(Arc::clone(chunk));
         }
-        let mut targets = route(&view, chunks.iter().map(AsRef::as_ref))?;
-        // Aggregates and limits are computed for a whole partition. So a fragment may follow its chunks to another
-        // shard, but cannot be split.
-        if targets.len() > 1 {
-            return Err(Refusal::Unavailable("chunks moved apart while the statement ran".to_owned()));
-        }
-        self.waiting = targets.pop();
+        self.waiting = route(&view, chunks.iter().map(AsRef::as_ref))?;
         Ok(())
     }
 
@@ -281,4 +314,9 @@ impl Run {
             query: stamp.query,
         }
     }
+}
+
+/// The chunk by which a failover of the target's node is noticed. One catalog entry moves all its chunks.
+fn first_chunk(target: &Target) -> ChunkId {
+    target.chunks.first().map(|(chunk, _)| *chunk).unwrap_or_default()
 }

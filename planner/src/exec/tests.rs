@@ -91,6 +91,7 @@ impl FragmentSource for MemorySource {
         fragment: Arc<PlannedFragment>,
         _schema: SchemaRef,
         traffic: Arc<Traffic>,
+        _context: Arc<datafusion::execution::TaskContext>,
     ) -> BoxStream<'static, Result<RecordBatch>> {
         let plan = decode(&fragment.encoded().unwrap()).unwrap();
         let leaf = leaf_of(&plan).unwrap();

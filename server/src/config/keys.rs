@@ -207,6 +207,24 @@ pub const KEYS: &[Key] = &[
         meaning: "how long a write or a scan waits for memory of a shard before it is refused",
     },
     Key {
+        name: "data.copy_rate",
+        form: Form::Bytes,
+        default: "64MiB",
+        meaning: "bytes a second that a node sends, and receives, for repairs and moves; 0: no limit",
+    },
+    Key {
+        name: "data.scrub_rate",
+        form: Form::Bytes,
+        default: "4MiB",
+        meaning: "bytes a second that a node reads in search of damage; 0: no scrub",
+    },
+    Key {
+        name: "data.scrub_pause",
+        form: Form::Duration,
+        default: "24h",
+        meaning: "pause between two passes of the scrub",
+    },
+    Key {
         name: "data.wal_file",
         form: Form::Bytes,
         default: "64MiB",

@@ -3,6 +3,8 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use meridian_datanode::ReplicationOptions;
+
 use super::layers::{Origin, Settings};
 use crate::failure::Failure;
 
@@ -50,6 +52,7 @@ pub struct Config {
     pub memory_wait: Duration,
     pub history: Duration,
     pub wal_file_bytes: usize,
+    pub replication: ReplicationOptions,
     pub log_format: LogFormat,
     pub log_filter: String,
 }
@@ -122,6 +125,11 @@ impl Config {
             memory_wait: Duration::from_millis(settings.count("data.memory_wait")),
             history: Duration::from_millis(settings.count("data.history")),
             wal_file_bytes: number(settings, "data.wal_file")?,
+            replication: ReplicationOptions {
+                copy_rate: settings.count("data.copy_rate"),
+                scrub_rate: settings.count("data.scrub_rate"),
+                scrub_pause: Duration::from_millis(settings.count("data.scrub_pause")),
+            },
             log_format: if settings.text("log.format") == "json" { LogFormat::Json } else { LogFormat::Pretty },
             log_filter: settings.text("log.filter"),
         };
@@ -170,6 +178,9 @@ impl Config {
         }
         if !(1..=600).contains(&self.login_timeout.as_secs()) {
             return wrong("sql.login_timeout", "must be from 1s to 600s");
+        }
+        if self.replication.scrub_pause < Duration::from_secs(1) {
+            return wrong("data.scrub_pause", "must be at least 1s");
         }
         if self.memory_wait > MEMORY_WAIT_MAX {
             return wrong("data.memory_wait", "must be at most 60s");

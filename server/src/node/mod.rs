@@ -184,6 +184,7 @@ impl Node {
             self.waits_for("the data node to open its shards");
             let data = data::start(self, cluster.clone()).await?;
             self.services.add(data.service());
+            self.services.add(data.replication_service());
             self.channels.set_data_node(&self.addresses.cluster_advertised, data.local());
             self.health.watch_data(data.trouble());
             *self.data.write().await = Some(data);

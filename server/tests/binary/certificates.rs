@@ -30,11 +30,14 @@ fn one_command_secures_a_cluster() {
     others.iter_mut().for_each(|node| node.run());
     others.iter_mut().chain([&mut first]).for_each(|node| node.wait_ready());
 
-    let script = "CREATE TABLE t (time timestamptz NOT NULL, v int); SELECT create_hypertable('t', 'time', 'v', 2); \
+    let script = "CREATE TABLE t (time timestamptz NOT NULL, v int); \
+                  SELECT create_distributed_hypertable('t', 'time', 'v', 2, replication_factor => 2); \
                   INSERT INTO t SELECT now(), g FROM generate_series(1, 100) g";
     assert_eq!(log_in(&first, &superuser, script).stderr, "");
     let read = "SELECT sum(v), current_setting('ssl'), (SELECT min(version) FROM pg_stat_ssl) FROM t";
     assert_eq!(log_in(&others[0], &superuser, read).stdout, "5050|on|TLSv1.3\n");
+    let copies = "SELECT min(num_replicas) FROM timescaledb_experimental.chunk_replication_status";
+    assert_eq!(log_in(&first, &superuser, copies).stdout, "2\n");
     assert_refused(&log_in(&first, "sslmode=disable", ""), "no pg_hba.conf entry");
     assert_refused(&log_in(&first, "sslmode=require", ""), "no password supplied");
 
@@ -101,6 +104,7 @@ async fn a_data_node_may_only_make_the_calls_of_a_data_node() {
         Refusal::from_status(meta.client(&address).raft(wire::RaftRequest::default()).await.unwrap_err()),
         Refusal::from_status(sessions.unwrap_err()),
         stranger.check_call("meridian", "/meridian.v1.Meta/Status").unwrap_err(),
+        stranger.check_call("other", "/meridian.v1.Replication/Replicate").unwrap_err(),
     ] {
         assert_eq!(refusal.sqlstate(), "42501", "{refusal}");
     }

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use crate::common::{Node, changes, error_of, snapshot, sqlstate_of};
 
 /// Files below `folder` whose path contains `part`, by path.
-fn files(folder: &Path, part: &str) -> Vec<PathBuf> {
+pub fn files(folder: &Path, part: &str) -> Vec<PathBuf> {
     let mut found = Vec::new();
     let mut folders = vec![folder.to_owned()];
     while let Some(folder) = folders.pop() {
@@ -25,7 +25,7 @@ fn files(folder: &Path, part: &str) -> Vec<PathBuf> {
     found
 }
 
-fn flip_bit(path: &Path, offset: u64) {
+pub fn flip_bit(path: &Path, offset: u64) {
     let mut file = OpenOptions::new().read(true).write(true).open(path).unwrap();
     let mut byte = [0];
     file.seek(SeekFrom::Start(offset)).unwrap();

@@ -45,6 +45,7 @@ mod random_changes;
 mod random_queries;
 mod refusals;
 mod released;
+mod replicas;
 mod roles;
 mod scenarios;
 mod schema_changes;

@@ -88,7 +88,7 @@ impl Transaction {
                 self.confirm_old_locks().await?;
                 let piece = self.core.only(chunk);
                 let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
-                request.deleted = part.gone;
+                (request.deleted, request.has_locks) = (part.gone, self.has_locks_in(chunk));
                 let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
                     self.failed = Some(refusal.clone());
                 })?;

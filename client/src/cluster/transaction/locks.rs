@@ -14,6 +14,7 @@ use tracing::debug;
 
 use super::{Inner, Patience, Route, Transaction, WRITE_TIMEOUT, change, wire_transaction};
 use crate::cluster::coordinator::End;
+use crate::cluster::data::is_dead;
 
 /// Longest time for which a data node waits for a lock before it answers. The gateway then asks again.
 const WAIT_AT_NODE: Duration = Duration::from_secs(5);
@@ -71,7 +72,8 @@ impl Transaction {
     pub async fn lock(&mut self, chunk: ChunkId, lock: Lock, snapshot: Ts, wait: LockWait) -> Result<bool, Refusal> {
         self.check_failed()?;
         let started = Instant::now();
-        let is_empty = lock.exclusive.is_empty() && lock.shared.is_empty() && lock.unchanged.is_none();
+        let all = lock.unchanged.as_ref().is_some_and(|rows| rows.all);
+        let is_empty = lock.exclusive.is_empty() && lock.shared.is_empty() && !all;
         let request = wire::LockRequest {
             wire_version: WIRE_VERSION,
             catalog_version: 0,
@@ -79,8 +81,8 @@ impl Transaction {
             transaction: Some(wire_transaction(self.id)),
             exclusive: packed(&lock.exclusive),
             shared: packed(&lock.shared),
-            all: lock.unchanged.as_ref().is_some_and(|rows| rows.all),
-            has_locks: self.has_locks_beside(chunk),
+            all,
+            has_locks: self.has_locks_in(chunk),
             wait_ms: 0,
             rows: lock.unchanged,
             snapshot: snapshot.0,
@@ -103,11 +105,11 @@ impl Transaction {
             if let Err(lost @ Refusal::Aborted(_)) = &answer {
                 self.failed = Some(lost.clone());
             }
-            let (response, node) = answer?;
-            self.held.nodes.insert(node);
+            let (response, route) = answer?;
+            self.held.nodes.insert(route.node);
             if response.is_locked {
                 if !is_empty {
-                    self.held.chunks.insert(chunk, (Instant::now(), self.inner.cluster.catalog.current().version()));
+                    self.held.chunks.insert(chunk, (Instant::now(), route.version));
                 }
                 return Ok(true);
             }
@@ -121,11 +123,8 @@ impl Transaction {
         }
     }
 
-    /// Whether the chunk's node has granted the transaction a lock.
-    fn has_locks_beside(&self, chunk: ChunkId) -> bool {
-        let view = self.inner.cluster.catalog.current();
-        let node = |chunk: ChunkId| view.chunk(chunk).map(|chunk| chunk.primary);
-        self.held.chunks.keys().any(|held| node(*held) == node(chunk))
+    pub(super) fn has_locks_in(&self, chunk: ChunkId) -> bool {
+        self.held.chunks.contains_key(&chunk)
     }
 
     /// Whether the transaction has locks or staged rows in the chunk.
@@ -162,11 +161,11 @@ impl Transaction {
         }
     }
 
-    /// Checks that the locks still exist. A node that restarted has lost them, and others may have changed the rows
+    /// Checks that the locks still exist. A new primary does not have them, and others may have changed the rows
     /// that the transaction relies on (R21).
     pub(super) async fn confirm_old_locks(&self) -> Result<(), Refusal> {
         let view = self.inner.cluster.catalog.current();
-        // Every restart changes the catalog.
+        // Every new primary changes the catalog.
         let is_old = |(since, version): &(Instant, _)| since.elapsed() >= CONFIRM_AFTER || *version != view.version();
         let due = self.held.chunks.iter().filter(|(chunk, granted)| is_old(granted) && view.chunk(**chunk).is_some());
         let asked = due.map(|(chunk, _)| {
@@ -187,14 +186,14 @@ impl Inner {
         &self,
         chunk: ChunkId,
         request: wire::LockRequest,
-    ) -> Result<(wire::LockResponse, NodeId), Refusal> {
+    ) -> Result<(wire::LockResponse, Route), Refusal> {
         let waited = Duration::from_millis(request.wait_ms.into());
         let patience = Patience { deadline: Instant::now() + WRITE_TIMEOUT + waited, outlasts_nodes: false };
         let attempt = |route: Route, deadline| {
             let mut request = request.clone();
             request.chunk = Some(route.chunk);
             request.catalog_version = route.version.0;
-            async move { self.cluster.lock(route.node, request, deadline).await.map(|response| (response, route.node)) }
+            async move { self.cluster.lock(route.node, request, deadline).await.map(|response| (response, route)) }
         };
         self.until(chunk, patience, attempt).await.map_err(|error| error.refusal)
     }
@@ -254,7 +253,9 @@ pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<Held>) 
 /// Releases the locks. A node that does not get the message releases them when the gateway's renewals stop.
 pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: Held) {
     let deadline = Instant::now() + super::UNLOCK_AFTER;
-    let told = held.nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
+    let (view, mut nodes) = (inner.cluster.catalog.current(), held.nodes);
+    nodes.retain(|node| !is_dead(&view, *node));
+    let told = nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
     for error in join_all(told).await.into_iter().filter_map(Result::err) {
         debug!(transaction = %id, error = %error.refusal, "locks not released");
     }

@@ -1,0 +1,141 @@
+//! Replication between data nodes. The engine decides what its replicas say; this module carries it.
+//!
+//! A shard's messages leave through one stream for each other node (`links`) and arrive at that node's `service`. Its
+//! `proposals` go to the meta group. A follower that the log cannot reach gets the chunk's files (`copies`). A damaged
+//! replica is replaced (`healing`), after a read or the `scrub` has found it.
+//!
+//! Modules in order; each uses only those above it.
+
+mod throttle;
+
+mod messages;
+mod peers;
+
+mod healing;
+mod links;
+mod proposals;
+
+mod copies;
+mod scrub;
+
+mod service;
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join4};
+use meridian_client::cluster::Cluster;
+use meridian_client::cluster::channel::MESSAGE_BYTES_MAX;
+use meridian_engine::Shard;
+use meridian_engine::replica::Outgoing;
+use meridian_proto::wire::replication_server::ReplicationServer;
+use meridian_proto::{ClusterId, NodeId, Refusal, wire};
+
+use self::copies::Copies;
+use self::links::Links;
+use self::peers::{Peers, Phase};
+use self::proposals::Proposals;
+use crate::bridge::Lane;
+use crate::office::Office;
+
+pub use self::healing::Healer;
+pub use self::service::ReplicationService;
+
+/// Limits of the work in the background.
+#[derive(Clone, Copy, Debug)]
+pub struct ReplicationOptions {
+    /// Bytes a second of all copies that the node sends, and again of those that it receives; 0: no limit.
+    pub copy_rate: u64,
+    /// Bytes a second that the scrub reads; 0: no scrub.
+    pub scrub_rate: u64,
+    /// Pause between two passes of the scrub.
+    pub scrub_pause: Duration,
+}
+
+pub struct Replication {
+    options: ReplicationOptions,
+    peers: Arc<Peers>,
+    links: Links,
+    proposals: Proposals,
+    copies: Arc<Copies>,
+    pub healer: Arc<Healer>,
+}
+
+impl Replication {
+    pub fn new(
+        node: NodeId,
+        cluster_id: ClusterId,
+        cluster: Cluster,
+        office: Arc<Office>,
+        options: ReplicationOptions,
+    ) -> Arc<Self> {
+        let peers = Arc::new(Peers::new(node, cluster_id, cluster, office));
+        let healer = Arc::new(Healer::new(Arc::clone(&peers)));
+        let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), options.copy_rate));
+        let links = Links::new(Arc::clone(&peers));
+        Arc::new(Self { options, peers, links, proposals: Proposals::default(), copies, healer })
+    }
+
+    pub fn service(&self) -> ReplicationServer<ReplicationService> {
+        let service = ReplicationService::new(Arc::clone(&self.peers), Arc::clone(&self.copies));
+        ReplicationServer::new(service).max_decoding_message_size(MESSAGE_BYTES_MAX)
+    }
+
+    /// Does the work on which writes depend. It ends only after a failure.
+    pub async fn serve_writes(self: Arc<Self>) {
+        let mut shards = Vec::new();
+        for shard in self.peers.office.shards() {
+            let replication = Arc::clone(&self);
+            shards.push(Box::pin(shard.call(Lane::Control, move |shard: Shard| replication.serve_shard(shard))));
+        }
+        tokio::select! {
+            // The shards stop one by one, and the others still need new epochs.
+            Some(_) = self.peers.until(Phase::Draining, futures::future::select_all(shards)) => {}
+            () = self.proposals.send_for_ever(&self.peers) => {}
+            () = Arc::clone(&self.peers.office).follow_catalog() => {}
+        }
+    }
+
+    /// Copies, heals and scrubs for as long as the node runs. Two copies are sent at a time: a small one mostly waits
+    /// for the disks.
+    pub async fn repair(self: Arc<Self>) {
+        let ReplicationOptions { scrub_rate, scrub_pause, .. } = self.options;
+        let scrub = scrub::scrub_for_ever(&self.peers, &self.healer, scrub_rate, scrub_pause);
+        join4(self.copies.send_for_ever(), self.copies.send_for_ever(), self.healer.heal_for_ever(), scrub).await;
+    }
+
+    pub fn copy_progress(&self) -> Vec<wire::CopyProgress> {
+        self.copies.progress()
+    }
+
+    /// Ends the long work that other nodes have asked for. Running writes are still replicated.
+    pub fn drain(&self) {
+        self.peers.enter(Phase::Draining);
+    }
+
+    pub fn stop(&self) {
+        self.peers.enter(Phase::Stopped);
+    }
+
+    /// Gives ticks, and empties the outbox. Runs on the shard.
+    async fn serve_shard(self: Arc<Self>, shard: Shard) -> Result<(), Refusal> {
+        join(shard.tick_until_closed(), self.empty_outbox(&shard)).await;
+        Ok(())
+    }
+
+    async fn empty_outbox(&self, shard: &Shard) {
+        loop {
+            for (chunk, outgoing) in shard.outgoing().await {
+                match outgoing {
+                    Outgoing::Message { to, message } => self.links.send(to, chunk, message),
+                    Outgoing::Proposal(proposal) => self.proposals.note(chunk, proposal),
+                    Outgoing::Copy { to, epoch } => self.copies.note(chunk, to, epoch),
+                    Outgoing::Outdated => {
+                        shard.condemn(chunk);
+                        self.healer.note_outdated(chunk);
+                    }
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,204 @@
+//! Copies of chunks from their primaries to followers (R9). The chunk with the fewest replicas in sync goes first.
+//! Sender and receiver each limit their bytes a second, and both give up a copy when its epoch ends.
+
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use futures::future::{try_join, try_join3};
+use meridian_client::cluster::CatalogView;
+use meridian_client::cluster::channel::Traffic;
+use meridian_client::cluster::data::is_dead;
+use meridian_engine::{CopyPart, Shard};
+use meridian_proto::wire::copy_part::Part;
+use meridian_proto::{ChunkId, Epoch, Lsn, NodeId, Refusal, Ts, wire};
+use prost::Message;
+use tokio::sync::{Notify, Semaphore, mpsc};
+use tokio::time::Instant;
+use tokio_stream::wrappers::ReceiverStream;
+use tonic::Streaming;
+use tracing::{info, warn};
+
+use super::healing::Healer;
+use super::messages::{decode_part, encode_part};
+use super::peers::Peers;
+use super::throttle::Throttle;
+use crate::bridge::Lane;
+use crate::office::Seat;
+use crate::request::{ChunkRef, chunk_ref};
+
+/// Copies that a node receives at a time. Further senders wait.
+const ARRIVALS_MAX: usize = 4;
+/// Pause after a copy has failed for a cause that does not pass at once, such as a full disk.
+const FAILED_PAUSE: Duration = Duration::from_secs(10);
+
+/// A chunk and the follower that needs it.
+type Target = (ChunkId, NodeId);
+/// Bytes done and bytes in all.
+type Progress = (u64, u64);
+
+pub struct Copies {
+    peers: Arc<Peers>,
+    healer: Arc<Healer>,
+    queue: Mutex<BTreeMap<Target, State>>,
+    noted: Notify,
+    arrivals: Semaphore,
+    sent: Throttle,
+    received: Throttle,
+}
+
+#[derive(Clone, Copy)]
+enum State {
+    Wanted(Epoch),
+    Running(Progress),
+    Paused { until: Instant },
+}
+
+impl Copies {
+    pub fn new(peers: Arc<Peers>, healer: Arc<Healer>, rate: u64) -> Self {
+        let (arrivals, sent, received) = (Semaphore::new(ARRIVALS_MAX), Throttle::new(rate), Throttle::new(rate));
+        Self { peers, healer, queue: Mutex::default(), noted: Notify::new(), arrivals, sent, received }
+    }
+
+    /// Notes a primary's request, which it repeats until the follower answers.
+    pub fn note(&self, chunk: ChunkId, to: NodeId, epoch: Epoch) {
+        if let State::Wanted(known) = self.queue().entry((chunk, to)).or_insert(State::Wanted(epoch)) {
+            *known = epoch;
+        }
+        self.noted.notify_one();
+    }
+
+    pub fn progress(&self) -> Vec<wire::CopyProgress> {
+        let running = |((chunk, to), state): (&Target, &State)| match *state {
+            State::Running((bytes_done, bytes_total)) => {
+                Some(wire::CopyProgress { chunk: chunk.0, target: to.0, bytes_done, bytes_total })
+            }
+            State::Wanted(_) | State::Paused { .. } => None,
+        };
+        self.queue().iter().filter_map(running).collect()
+    }
+
+    /// Sends one copy after another.
+    pub async fn send_for_ever(&self) {
+        loop {
+            let Some((chunk, to)) = self.pick() else {
+                self.noted.notified().await;
+                continue;
+            };
+            let is_wanted = move |view: &CatalogView| is_current(view, chunk) && !is_dead(view, to);
+            let sent = self.peers.as_long_as(is_wanted, self.send(chunk, to)).await;
+            self.finish((chunk.chunk, to), &sent);
+            if matches!(sent, Err(Refusal::Corruption(_))) {
+                self.healer.heal(chunk.chunk).await;
+            }
+        }
+    }
+
+    fn pick(&self) -> Option<(ChunkRef, NodeId)> {
+        let (mut queue, view) = (self.queue(), self.peers.view());
+        queue.retain(|_, state| !matches!(state, State::Paused { until } if *until <= Instant::now()));
+        let wanted = queue.iter().filter_map(|((chunk, to), state)| match *state {
+            State::Wanted(epoch) => Some((ChunkRef { chunk: *chunk, epoch }, *to)),
+            State::Running(_) | State::Paused { .. } => None,
+        });
+        // With as many replicas in sync, a repair goes before a move.
+        let safety = |id| view.chunk(id).map(|chunk| (chunk.in_sync.len(), chunk.in_sync.len() >= chunk.wanted.len()));
+        let (chunk, to) = wanted.min_by_key(|(chunk, _)| safety(chunk.chunk))?;
+        queue.insert((chunk.chunk, to), State::Running((0, 0)));
+        Some((chunk, to))
+    }
+
+    fn finish(&self, (chunk, to): Target, sent: &Result<(), Refusal>) {
+        let Some(State::Running((bytes, _))) = self.queue().remove(&(chunk, to)) else { return };
+        match sent {
+            Ok(()) => info!(%chunk, %to, bytes, "copied a chunk"),
+            Err(error) if error.is_routing() || matches!(error, Refusal::Conflict(_)) => {
+                info!(%chunk, %to, bytes, %error, "gave up a copy");
+            }
+            Err(error) => {
+                warn!(%chunk, %to, %error, "a copy failed and will be tried again");
+                self.queue().insert((chunk, to), State::Paused { until: Instant::now() + FAILED_PAUSE });
+            }
+        }
+    }
+
+    async fn send(&self, chunk: ChunkRef, to: NodeId) -> Result<(), Refusal> {
+        let seat = self.peers.office.locate(&self.peers.view(), chunk).await?;
+        let (mut client, envelope) = (self.peers.client(to, Traffic::Copies)?, self.peers.envelope(to));
+        let ((sender, parts), (stream, body)) = (flume::bounded(1), mpsc::channel(1));
+        let read = seat.shard.call(Lane::Scan, move |shard: Shard| read_parts(shard, chunk, envelope, sender));
+        let forward = async move {
+            while let Ok((part, progress)) = parts.recv_async().await {
+                let part = wire::CopyPart { part: Some(part) };
+                self.sent.pass(part.encoded_len() as u64).await;
+                if stream.send(part).await.is_err() {
+                    break;
+                }
+                self.queue().insert((chunk.chunk, to), State::Running(progress));
+            }
+            Ok(())
+        };
+        let call = async move { client.copy_chunk(ReceiverStream::new(body)).await.map_err(Refusal::from_status) };
+        try_join3(read, forward, call).await.map(drop)
+    }
+
+    pub async fn receive(&self, mut parts: Streaming<wire::CopyPart>) -> Result<(), Refusal> {
+        let Some(Part::Start(start)) =
+            parts.message().await.map_err(Refusal::from_status)?.and_then(|first| first.part)
+        else {
+            return Err(Refusal::Protocol("a copy without a start".to_owned()));
+        };
+        let ((from, version), chunk) = (self.peers.check(start.envelope)?, chunk_ref(start.chunk)?);
+        let view = self.peers.office.view(version).await?;
+        let known = view.chunk(chunk.chunk).filter(|known| known.epoch == chunk.epoch && known.primary == from);
+        let seat = known.and_then(|known| self.peers.office.place(&view, known));
+        let seat = seat.ok_or_else(|| Refusal::Conflict(format!("node {from} does not lead chunk {}", chunk.chunk)))?;
+        self.peers.as_long_as(|view| is_current(view, chunk), self.write_parts(seat, Lsn(start.upto), parts)).await
+    }
+
+    async fn write_parts(&self, seat: Seat, upto: Lsn, mut parts: Streaming<wire::CopyPart>) -> Result<(), Refusal> {
+        let _turn = self.arrivals.acquire().await;
+        let (chunk, spec, office) = (seat.chunk.id, seat.spec(Ts(0)), Arc::clone(&self.peers.office));
+        let (sender, received) = flume::bounded::<CopyPart>(1);
+        let write = move |shard: Shard| async move {
+            shard.receive_chunk(spec, upto, received.into_stream()).await.inspect(|()| office.reopen(chunk))
+        };
+        let forward = async move {
+            while let Some(part) = parts.message().await.map_err(Refusal::from_status)? {
+                self.received.pass(part.encoded_len() as u64).await;
+                if sender.send_async(decode_part(part)?).await.is_err() {
+                    break;
+                }
+            }
+            Ok::<(), Refusal>(())
+        };
+        try_join(seat.shard.call(Lane::Scan, write), forward).await.map(drop)
+    }
+
+    fn queue(&self) -> MutexGuard<'_, BTreeMap<Target, State>> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// Reads a copy until its end, or until nobody takes its parts. Runs on the shard.
+async fn read_parts(
+    shard: Shard,
+    ChunkRef { chunk, epoch }: ChunkRef,
+    envelope: wire::Envelope,
+    parts: flume::Sender<(Part, Progress)>,
+) -> Result<(), Refusal> {
+    let mut copy = shard.copy_chunk(chunk, epoch).await?;
+    let chunk = Some(wire::ChunkRef { chunk: chunk.0, epoch: epoch.0 });
+    let mut part = Part::Start(wire::CopyStart { envelope: Some(envelope), chunk, upto: copy.upto().0 });
+    loop {
+        let is_last = matches!(part, Part::Manifest(_));
+        if parts.send_async((part, copy.progress())).await.is_err() || is_last {
+            return Ok(());
+        }
+        part = encode_part(copy.next_part().await?)?;
+    }
+}
+
+fn is_current(view: &CatalogView, chunk: ChunkRef) -> bool {
+    view.chunk(chunk.chunk).is_some_and(|known| known.epoch == chunk.epoch)
+}

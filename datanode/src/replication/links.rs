@@ -1,0 +1,141 @@
+//! One ordered stream of messages to each other data node. Messages are dropped while the node cannot be reached or its
+//! queue is full; the replicas repeat them.
+
+use std::collections::HashMap;
+use std::pin::Pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Context, Poll, ready};
+use std::time::Duration;
+
+use flume::r#async::RecvStream;
+use futures::channel::oneshot;
+use futures::{FutureExt, Stream, StreamExt};
+use meridian_client::cluster::CatalogView;
+use meridian_client::cluster::channel::Traffic;
+use meridian_engine::record::LogRecord;
+use meridian_engine::replica::Message;
+use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal, wire};
+use tokio::runtime::Handle;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tracing::debug;
+
+use super::messages;
+use super::peers::{Peers, Phase};
+
+/// Bytes that wait for one node: two of the longest records. Pending records share their bytes with the queue.
+const QUEUE_BYTES_MAX: usize = 128 << 20;
+/// Size at which a batch takes no further message. The receiver handles one batch while the next one travels.
+const BATCH_BYTES: usize = 1 << 20;
+const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
+
+pub struct Links {
+    peers: Arc<Peers>,
+    runtime: Handle,
+    open: Mutex<HashMap<NodeId, Link>>,
+}
+
+struct Link {
+    queue: flume::Sender<Queued>,
+    room: Arc<Semaphore>,
+}
+
+struct Queued {
+    chunk: ChunkId,
+    message: Message,
+    bytes: OwnedSemaphorePermit,
+}
+
+impl Links {
+    pub fn new(peers: Arc<Peers>) -> Self {
+        Self { peers, runtime: Handle::current(), open: Mutex::default() }
+    }
+
+    /// Queues a message. Shards call this on their own threads.
+    pub fn send(&self, to: NodeId, chunk: ChunkId, message: Message) {
+        let records = if let Message::Append(append) = &message { append.records.as_slice() } else { &[] };
+        let bytes = size_of::<Queued>() + records.iter().map(LogRecord::bytes).sum::<usize>();
+        let mut open = self.open.lock().unwrap_or_else(PoisonError::into_inner);
+        let link = open.entry(to).or_insert_with(|| self.start_link(to));
+        if let Ok(bytes) = Arc::clone(&link.room).try_acquire_many_owned(bytes.min(QUEUE_BYTES_MAX) as u32) {
+            // The send fails when this node has stopped.
+            let _ = link.queue.send(Queued { chunk, message, bytes });
+        }
+    }
+
+    fn start_link(&self, to: NodeId) -> Link {
+        let ((queue, queued), peers) = (flume::unbounded(), Arc::clone(&self.peers));
+        self.runtime.spawn(async move { peers.until(Phase::Stopped, keep_link(&peers, to, queued)).await });
+        Link { queue, room: Arc::new(Semaphore::new(QUEUE_BYTES_MAX)) }
+    }
+}
+
+async fn keep_link(peers: &Arc<Peers>, to: NodeId, queued: flume::Receiver<Queued>) {
+    while let Ok(first) = queued.recv_async().await {
+        if let Err(error) = stream_to(peers, to, first, queued.clone()).await {
+            debug!(%to, %error, "replication stream ended");
+        }
+        queued.drain().for_each(drop);
+        tokio::time::sleep(RECONNECT_PAUSE).await;
+    }
+}
+
+/// Sends messages to one process of the node.
+async fn stream_to(
+    peers: &Arc<Peers>,
+    to: NodeId,
+    first: Queued,
+    queued: flume::Receiver<Queued>,
+) -> Result<(), Refusal> {
+    let known = incarnation(&peers.view(), to);
+    let mut client = peers.client(to, Traffic::Replication)?;
+    let (_running, ended) = oneshot::channel();
+    let next = queued.clone().into_stream();
+    let batches = Batches { peers: Arc::clone(peers), to, first: Some(first), next, queued, ended };
+    let call = async move { client.replicate(batches).await.map(drop).map_err(Refusal::from_status) };
+    peers.as_long_as(move |view| incarnation(view, to) == known, call).await
+}
+
+fn incarnation(view: &CatalogView, node: NodeId) -> Option<Incarnation> {
+    view.node(node).map(|node| node.incarnation)
+}
+
+/// The body of one call. Messages are encoded only when the connection has room for them.
+struct Batches {
+    peers: Arc<Peers>,
+    to: NodeId,
+    first: Option<Queued>,
+    next: RecvStream<'static, Queued>,
+    queued: flume::Receiver<Queued>,
+    /// Closed when the call is given up. The connection owns the body, which must not take the next call's messages.
+    ended: oneshot::Receiver<()>,
+}
+
+impl Stream for Batches {
+    type Item = wire::ReplicaBatch;
+
+    fn poll_next(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Self::Item>> {
+        if self.ended.poll_unpin(context).is_ready() {
+            return Poll::Ready(None);
+        }
+        let first = match self.first.take() {
+            None => ready!(self.next.poll_next_unpin(context)),
+            first => first,
+        };
+        let messages = first.map(|first| fill_batch(first, &self.queued));
+        Poll::Ready(
+            messages.map(|messages| wire::ReplicaBatch { messages, envelope: Some(self.peers.envelope(self.to)) }),
+        )
+    }
+}
+
+fn fill_batch(first: Queued, queued: &flume::Receiver<Queued>) -> Vec<wire::ReplicaMessage> {
+    let (mut batch, mut bytes) = (Vec::new(), 0);
+    for next in std::iter::once(first).chain(queued.try_iter()) {
+        batch.push(messages::encode(next.chunk, &next.message));
+        bytes += next.bytes.num_permits();
+        if bytes >= BATCH_BYTES {
+            break;
+        }
+    }
+    batch
+}

@@ -1,0 +1,115 @@
+//! The messages of replicas on the wire. A record travels as the log encodes it, in a frame with a checksum.
+
+use bytes::Bytes;
+use meridian_engine::CopyPart;
+use meridian_engine::record::LogRecord;
+use meridian_engine::replica::{Append, Message, Progress};
+use meridian_engine::wal::header::WAL_FORMAT_VERSION;
+use meridian_proto::replicas::LogPosition;
+use meridian_proto::wire::copy_part::Part;
+use meridian_proto::wire::replica_message::Body;
+use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId, frame, wire};
+
+/// Type of the frame around a copy's manifest.
+const KIND_MANIFEST: u8 = 1;
+
+pub fn encode(chunk: ChunkId, message: &Message) -> wire::ReplicaMessage {
+    let end = |end: &LogPosition| wire::EpochEnd { epoch: end.epoch.0, lsn: end.lsn.0 };
+    let body = match message {
+        Message::Append(append) => Body::Append(wire::ReplicaAppend {
+            epoch_ends: append.epoch_ends.iter().map(end).collect(),
+            acknowledged: append.acknowledged.0,
+            previous: append.previous.0,
+            records: append.records.iter().map(encode_record).collect(),
+        }),
+        Message::Progress(progress) => Body::Progress(wire::ReplicaProgress {
+            durable: progress.durable.0,
+            acknowledged: progress.acknowledged.0,
+            gap_after: progress.gap_after.map(u64::from),
+        }),
+        Message::Missing(_) => Body::Missing(true),
+        Message::Ahead(_) => Body::Ahead(true),
+    };
+    wire::ReplicaMessage { chunk: chunk.0, epoch: message.epoch().0, body: Some(body) }
+}
+
+pub fn decode(message: wire::ReplicaMessage) -> Result<Message, Refusal> {
+    let epoch = Epoch(message.epoch);
+    let end = |end: &wire::EpochEnd| LogPosition { epoch: Epoch(end.epoch), lsn: Lsn(end.lsn) };
+    Ok(match message.body.ok_or_else(|| Refusal::Protocol("an empty message of a replica".to_owned()))? {
+        Body::Append(append) => Message::Append(Append {
+            epoch,
+            epoch_ends: append.epoch_ends.iter().map(end).collect(),
+            acknowledged: Lsn(append.acknowledged),
+            previous: Lsn(append.previous),
+            records: append.records.iter().map(|bytes| decode_record(bytes)).collect::<Result<_, _>>()?,
+        }),
+        Body::Progress(progress) => Message::Progress(Progress {
+            epoch,
+            durable: Lsn(progress.durable),
+            acknowledged: Lsn(progress.acknowledged),
+            gap_after: progress.gap_after.map(Lsn),
+        }),
+        Body::Missing(_) => Message::Missing(epoch),
+        Body::Ahead(_) => Message::Ahead(epoch),
+    })
+}
+
+pub fn encode_part(part: CopyPart) -> Result<Part, Refusal> {
+    Ok(match part {
+        CopyPart::Segment { segment, contents, is_last } => {
+            Part::Segment(wire::SegmentPart { segment: segment.0, contents, is_last })
+        }
+        CopyPart::Manifest(bytes) if bytes.len() > frame::FRAME_PAYLOAD_BYTES_MAX => {
+            return Err(Refusal::Memory("the manifest is too long until its deleted rows are purged".to_owned()));
+        }
+        CopyPart::Manifest(bytes) => {
+            let mut framed = Vec::new();
+            frame::encode(KIND_MANIFEST, &bytes, &mut framed);
+            Part::Manifest(framed)
+        }
+    })
+}
+
+pub fn decode_part(part: wire::CopyPart) -> Result<CopyPart, Refusal> {
+    match part.part {
+        Some(Part::Segment(wire::SegmentPart { segment, contents, is_last })) => {
+            Ok(CopyPart::Segment { segment: SegmentId(segment), contents, is_last })
+        }
+        Some(Part::Manifest(framed)) => Ok(CopyPart::Manifest(Bytes::copy_from_slice(unframe(&framed)?.payload))),
+        Some(Part::Start(_)) | None => Err(Refusal::Protocol("a part of a copy without contents".to_owned())),
+    }
+}
+
+fn encode_record(record: &LogRecord) -> Bytes {
+    let (head, rows) = record.encode();
+    let header = frame::header(record.kind(), &[&head[..], &rows[..]]);
+    [&header[..], &head[..], &rows[..]].concat().into()
+}
+
+fn decode_record(bytes: &[u8]) -> Result<LogRecord, Refusal> {
+    let frame = unframe(bytes)?;
+    LogRecord::decode(WAL_FORMAT_VERSION, frame.kind, frame.payload).map_err(Refusal::Protocol)
+}
+
+fn unframe(bytes: &[u8]) -> Result<frame::Frame<'_>, Refusal> {
+    frame::decode(bytes).map_err(|error| Refusal::Protocol(format!("bytes have changed on their way: {error}")))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_record_arrives_unchanged_or_is_refused() {
+        let body = meridian_engine::record::Body::Compression(None);
+        let record = LogRecord { chunk: ChunkId(7), epoch: Epoch(2), lsn: Lsn(4), acknowledged: Lsn(3), body };
+        let bytes = encode_record(&record);
+        assert_eq!(decode_record(&bytes), Ok(record));
+        for bit in 0..bytes.len() * 8 {
+            let mut damaged = bytes.to_vec();
+            damaged[bit / 8] ^= 1 << (bit % 8);
+            assert!(decode_record(&damaged).is_err(), "bit {bit}");
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! Primaries' requests for other in-sync sets (R7). All that wait go to the meta group as one entry.
+
+use std::collections::BTreeMap;
+use std::sync::{Mutex, PoisonError};
+use std::time::Duration;
+
+use meridian_proto::replicas::Proposal;
+use meridian_proto::{ChunkId, Refusal};
+use tokio::sync::Notify;
+use tokio::time::Instant;
+use tracing::{debug, info, warn};
+
+use super::peers::Peers;
+
+/// Timeout of one attempt. A primary repeats its proposal at each tick.
+const PROPOSE_WAIT: Duration = Duration::from_secs(2);
+/// Pause after an entry, in which the proposals for the next one gather.
+const PAUSE: Duration = Duration::from_millis(20);
+
+#[derive(Default)]
+pub struct Proposals {
+    waiting: Mutex<BTreeMap<ChunkId, Proposal>>,
+    noted: Notify,
+}
+
+impl Proposals {
+    pub fn note(&self, chunk: ChunkId, proposal: Proposal) {
+        self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk, proposal);
+        self.noted.notify_one();
+    }
+
+    pub async fn send_for_ever(&self, peers: &Peers) {
+        loop {
+            self.noted.notified().await;
+            if let Err(error) = self.send(peers).await {
+                warn!(%error, "the in-sync sets are not changed yet");
+            }
+            tokio::time::sleep(PAUSE).await;
+        }
+    }
+
+    async fn send(&self, peers: &Peers) -> Result<(), Refusal> {
+        let view = peers.view();
+        let mut waiting = std::mem::take(&mut *self.waiting.lock().unwrap_or_else(PoisonError::into_inner));
+        waiting.retain(|id, proposal| {
+            view.chunk(*id).or_else(|| view.dropping(*id)).is_some_and(|chunk| chunk.epoch == proposal.epoch)
+        });
+        if waiting.is_empty() {
+            return Ok(());
+        }
+        info!(chunks = waiting.len(), "proposing other in-sync sets");
+        debug!(proposals = ?waiting);
+        let deadline = Instant::now() + PROPOSE_WAIT;
+        let version = peers.cluster.meta.propose_replicas(peers.node, waiting.into_iter().collect(), deadline).await?;
+        peers.cluster.catalog.wait_for(version, deadline).await.map(drop)
+    }
+}

@@ -1,0 +1,143 @@
+//! Chunks with two replicas: a data node is killed, hangs, rots, or comes back with old data, and no row is lost.
+
+use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
+
+use futures::future::join_all;
+
+use crate::common::{Cluster, Loader, PATIENCE, Sql, check_rows, snapshot};
+use crate::damage::{files, flip_bit};
+
+const FLAGS: [&str; 2] = ["--set=data.wal_file=1MiB", "--set=data.page_cache=0"];
+
+/// Waits until every chunk has two live replicas and none is moving.
+async fn until_whole(sql: &Sql) {
+    let unsettled = "SELECT count(*) FROM meridian_information.placement WHERE live_copies <> 2 \
+                     UNION ALL SELECT count(*) FROM meridian_information.moves";
+    sql.wait_for(unsettled, &["0", "0"]).await;
+}
+
+async fn until(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !condition() {
+        assert!(Instant::now() < deadline, "not in time: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}
+
+/// Position of the data node that leads a table's only chunk.
+async fn primary_of(cluster: &Cluster, sql: &Sql, table: &str) -> usize {
+    let name =
+        sql.one(&format!("SELECT primary_node FROM meridian_information.placement WHERE table_name = '{table}'")).await;
+    cluster.data.iter().position(|node| node.name() == name).unwrap()
+}
+
+#[tokio::test]
+async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
+    let mut cluster = Cluster::start_with(1, 3, &FLAGS);
+    let (sql, locker) = (cluster.connect().await, cluster.connect().await);
+    let loader = Loader::start(&[cluster.access[0].sql_port()], 2).await;
+    loader.wait_acknowledged(10).await;
+    sql.run("SELECT set_replication_factor('load', 2)").await;
+    sql.run("CREATE TABLE keyed (id int PRIMARY KEY, v int); INSERT INTO keyed VALUES (1, 0)").await;
+    sql.run("CREATE TABLE still (time timestamptz NOT NULL, device int, v int)").await;
+    sql.run("SELECT create_distributed_hypertable('still', 'time', 'device', 12, replication_factor => 2)").await;
+    sql.run("INSERT INTO still SELECT to_timestamp(g), g % 50, g FROM generate_series(1, 500) g").await;
+    until_whole(&sql).await;
+
+    let queries = [
+        "SELECT count(*), min(v), max(v) FROM still",
+        "SELECT v FROM still ORDER BY time DESC LIMIT 70",
+        "SELECT v FROM still WHERE v % 3 = 0 ORDER BY device, time",
+        "SELECT DISTINCT ON (device) v FROM still ORDER BY device, time DESC",
+        "SELECT time_bucket('1 minute', time), sum(v) FROM still GROUP BY 1 ORDER BY 1",
+    ];
+    let readers = join_all(queries.map(|_| cluster.connect())).await;
+    let read = || join_all(readers.iter().zip(queries).map(|(reader, query)| reader.rows(query)));
+    let answers = read().await;
+
+    locker.run("BEGIN; SELECT * FROM keyed FOR UPDATE").await;
+    let killed = primary_of(&cluster, &sql, "keyed").await;
+    cluster.data[killed].kill();
+    assert_eq!(read().await, answers, "planned for the dead node");
+    loader.wait_acknowledged(10).await;
+    sql.run("UPDATE keyed SET v = 1").await;
+    assert_eq!(locker.fail("UPDATE keyed SET v = 2; COMMIT").await.0, "40001", "the lock died with its primary");
+    cluster.data[killed].restart();
+    until_whole(&sql).await;
+
+    let hanging = &cluster.data[(killed + 1) % 3];
+    hanging.signal(libc::SIGSTOP);
+    assert_eq!(read().await, answers, "sent to the hanging node");
+    loader.wait_acknowledged(10).await;
+    hanging.signal(libc::SIGCONT);
+    until_whole(&sql).await;
+
+    let outcomes = loader.stop().await;
+    let failed: Vec<_> = outcomes.iter().filter(|(_, _, sqlstate)| !sqlstate.is_empty()).collect();
+    assert!(failed.is_empty(), "{failed:?}");
+    check_rows(&sql, &outcomes).await;
+    assert_eq!(sql.one("SELECT v FROM keyed").await, "1");
+
+    // Dropped chunks pass on their decisions after a restart, too, and then leave all their nodes.
+    sql.run("DROP TABLE load, still, keyed").await;
+    cluster.data[killed].restart();
+    for node in &cluster.data {
+        let chunks = node.folder().join("data/shard-0/chunks");
+        until("dropped chunks are deleted", || std::fs::read_dir(&chunks).unwrap().next().is_none()).await;
+    }
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn rotten_and_old_replicas_are_replaced() {
+    let mut cluster = Cluster::start_with(1, 2, &FLAGS);
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE t (time timestamptz NOT NULL, v int); SELECT create_hypertable('t', 'time')").await;
+    sql.run("INSERT INTO t SELECT to_timestamp(g), g FROM generate_series(1, 1000) g").await;
+    // The copy leaves the rows in a segment on both nodes.
+    sql.run("SELECT set_replication_factor('t', 2)").await;
+    until_whole(&sql).await;
+    let read = "SELECT count(*) FROM t WHERE extract(epoch FROM time) = v";
+    let rot = |folder: &Path| flip_bit(&files(folder, ".seg")[0], 4100);
+    let replaced = "a damaged replica is replaced";
+
+    let first = primary_of(&cluster, &sql, "t").await;
+    cluster.data.iter().for_each(|node| rot(node.folder()));
+    assert_eq!(sql.fail(read).await.0, "XX001", "no replica is given up for another damaged one");
+    // The same bit flips back.
+    rot(cluster.data[1 - first].folder());
+    assert_eq!(sql.one(read).await, "1000");
+    assert!(cluster.data[first].log().contains(replaced));
+    until_whole(&sql).await;
+
+    let other = &mut cluster.data[1 - first];
+    rot(other.folder());
+    other.spec_mut().flags.push("--set=data.scrub_pause=1s".to_owned());
+    other.restart();
+    until("the scrub finds the damage", || other.log().contains(replaced)).await;
+    until_whole(&sql).await;
+
+    // A copy of a running node's folder has the newest incarnation, so only the other replica can tell that it is old.
+    let primary = primary_of(&cluster, &sql, "t").await;
+    let old = snapshot(cluster.data[primary].folder());
+    for v in 1001..=1005 {
+        sql.run(&format!("INSERT INTO t VALUES (to_timestamp({v}), {v})")).await;
+    }
+    cluster.data[primary].kill();
+    put_back(cluster.data[primary].folder(), old);
+    cluster.data[primary].restart();
+    assert_eq!(sql.one(read).await, "1005");
+    until_whole(&sql).await;
+    cluster.data[1 - primary].kill();
+    assert_eq!(sql.one(read).await, "1005");
+    cluster.assert_no_panic();
+}
+
+fn put_back(folder: &Path, files: Vec<(PathBuf, Vec<u8>)>) {
+    std::fs::remove_dir_all(folder).unwrap();
+    for (path, bytes) in files {
+        std::fs::create_dir_all(path.parent().unwrap()).unwrap();
+        std::fs::write(path, bytes).unwrap();
+    }
+}
