@@ -23,7 +23,7 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
     let mut times = Times::default();
     let table = times.of("create a hypertable with two copies", || create_hypertable(&mut catalog))?;
     let cells = (0..chunks).map(|n| Cell { table, slot: Slot(n % SLOTS), start: TimeUs((n / SLOTS).into()) }).collect();
-    apply(&mut catalog, Command::AllocateChunks { cells, takes_turns: true })?;
+    apply(&mut catalog, Command::AllocateChunks { cells, takes_turns: true, at: None })?;
     catalog.take_changed();
     let mut view = CatalogView::default().apply(&catalog.whole())?;
     times.of("plan with nothing to do", || catalog.plan(&Heard::default(), true));

@@ -5,6 +5,7 @@
 //! `drivers` has the messages of drivers, and `changes` measures single rows, DELETE and a long COPY.
 //! `engine` measures the storage engine alone. `report` prints the results, and `digest` compares answers.
 //! `sdk` loads and reads over gRPC. `catalog` measures the catalog of a large cluster.
+//! `hypertables` measures retention, continuous aggregates and gap filling.
 
 pub mod digest;
 pub mod report;
@@ -13,6 +14,7 @@ pub mod tsbs;
 pub mod changes;
 pub mod compress;
 pub mod drivers;
+pub mod hypertables;
 pub mod ingest;
 pub mod mixed;
 pub mod planning;

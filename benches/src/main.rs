@@ -10,7 +10,7 @@ use benches::engine;
 use benches::ingest::{Error, Ingest, Method};
 use benches::mixed::Mixed;
 use benches::tsbs::{Generator, Workload};
-use benches::{changes, compress, ingest, mixed, planning, process, queries, report, sdk};
+use benches::{changes, compress, hypertables, ingest, mixed, planning, process, queries, report, sdk};
 use clap::{Args, Parser, Subcommand};
 use meridian_client::WriterOptions;
 use tokio::runtime::{Builder, Runtime};
@@ -53,6 +53,20 @@ enum Command {
         /// A process of the server, whose peak memory after the COPY is printed. May be repeated.
         #[arg(long)]
         pid: Vec<u32>,
+    },
+    /// Measures retention, the refresh of a continuous aggregate after late rows, and gap filling.
+    Hypertables {
+        #[command(flatten)]
+        server: Server,
+        /// Chunks to drop.
+        #[arg(long, default_value_t = 10_000)]
+        chunks: u32,
+        /// Hosts of the aggregate.
+        #[arg(long, default_value_t = 4000)]
+        hosts: u32,
+        /// Groups whose 1440 buckets are filled.
+        #[arg(long, default_value_t = 1000)]
+        groups: u32,
     },
     /// Runs the query set on what `ingest` loaded (same hosts, hours and seed).
     Queries {
@@ -292,6 +306,9 @@ async fn run(command: Command) -> Result<(), Error> {
         }
         Command::Changes { server, shape, pid } => {
             report::print(&changes::run(&server.url, shape.workload(), &pid).await?, server.json);
+        }
+        Command::Hypertables { server, chunks, hosts, groups } => {
+            report::print(&hypertables::run(&server.url, chunks, hosts, groups).await?, server.json);
         }
         Command::Compress { server } => {
             let client = ingest::connect(&server.url).await?;

@@ -46,6 +46,16 @@ fn the_ways_of_drivers_and_changes_are_measured() {
 }
 
 #[test]
+fn a_refresh_writes_only_the_changed_buckets() {
+    let node = benches::process::TestNode::start().unwrap();
+    let found = figures(&["hypertables", "--url", &node.url(), "--chunks=5", "--hosts=20", "--groups=2"]);
+    let late =
+        ["computed", "deleted", "inserted"].map(|verb| value(&found, &format!("refresh after late rows: {verb}")));
+    assert_eq!(late, [20.0 * 7.0, 2.0 * 2.0, 2.0 * 7.0], "two hosts have late rows in seven minutes");
+    assert_eq!((value(&found, "dropped"), value(&found, "filled")), (5.0, 2880.0));
+}
+
+#[test]
 fn the_sdk_is_measured_in_both_directions() {
     let node = benches::process::TestNode::start().unwrap();
     let url = node.grpc_url().unwrap();

@@ -26,6 +26,7 @@ mod seal;
 mod upkeep;
 mod service;
 mod lock_calls;
+mod invalidations;
 mod retire;
 mod orders;
 mod probe;

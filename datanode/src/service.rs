@@ -208,6 +208,13 @@ impl DataNodeService for Service {
         Ok(Response::new(self.0.maintain(call).await?))
     }
 
+    async fn invalidations(
+        &self,
+        request: Request<wire::InvalidationsRequest>,
+    ) -> Result<Response<wire::InvalidationsResponse>, Status> {
+        Ok(Response::new(self.0.invalidations(request.into_inner()).await?))
+    }
+
     async fn chunk_sizes(
         &self,
         request: Request<wire::ChunkSizesRequest>,

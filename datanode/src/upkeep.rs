@@ -117,6 +117,7 @@ mod tests {
                 time_column: ColumnId(3),
                 chunk_interval_us: 1,
                 past_intervals: vec![],
+                integer_now: None,
                 space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
                 compression,
             }),

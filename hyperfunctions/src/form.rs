@@ -18,7 +18,7 @@ use crate::made::{check_spread, column_of};
 use crate::properties::Properties;
 
 /// A type of arguments or results.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(crate) enum Kind {
     Text,
     Bool,
@@ -52,6 +52,10 @@ pub(crate) enum Kind {
     Jsonbs,
     /// An array of text[], as a result.
     Matches,
+    /// double precision[], as a result.
+    Doubles,
+    /// timestamptz[], as a result.
+    Timestamptzs,
     /// An array of any type.
     Array,
     /// A value of any type.
@@ -118,6 +122,8 @@ impl Kind {
             Self::Interval => DataType::Interval(IntervalUnit::MonthDayNano),
             Self::Bytes => DataType::Binary,
             Self::Texts => texts(),
+            Self::Doubles => DataType::new_list(DataType::Float64, true),
+            Self::Timestamptzs => DataType::new_list(Self::Timestamptz.arrow()?, true),
             Self::Matches => DataType::List(Arc::new(Field::new("item", texts(), true))),
             Self::Jsonb | Self::Jsonbs => return self.sql_type().map(|sql_type| sql_type.arrow()),
             Self::Numeric | Self::Exact | Self::Fractional | Self::Array | Self::Any => return None,
@@ -133,7 +139,7 @@ impl Kind {
         }
     }
 
-    fn fit(self, data_type: &DataType, is_lenient: bool) -> Option<DataType> {
+    pub(crate) fn fit(self, data_type: &DataType, is_lenient: bool) -> Option<DataType> {
         use DataType::{Binary, Date32, Date64, Decimal128, Decimal256, Interval, LargeBinary, List, Timestamp, Utf8};
         if data_type.is_null() {
             return Some(match self {
@@ -168,7 +174,7 @@ impl Kind {
                 Decimal128(..) | Decimal256(..) | LargeBinary => return Some(data_type.clone()),
                 _ => false,
             },
-            Self::Keys => false,
+            Self::Keys | Self::Doubles | Self::Timestamptzs => false,
             Self::Date => matches!(data_type, Date32 | Date64),
             Self::Time => matches!(data_type, DataType::Time32(_) | DataType::Time64(_)),
             Self::Timestamp => matches!(data_type, Timestamp(_, None)),

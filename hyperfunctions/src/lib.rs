@@ -17,9 +17,9 @@ mod formatting;
 mod json;
 mod nulls;
 mod aggregate;
+pub mod toolkit;
 
 pub use aggregate::moving::over_moving_frame;
-pub use aggregate::{aggregate_functions, summaries};
 pub use array::bounded;
 pub use form::{array_places, json_places};
 pub use number::{arithmetic, numerics};
@@ -27,12 +27,13 @@ pub use text::quoting::quote_identifier;
 pub use text::texts;
 pub use time::bucket::add_interval;
 pub use time::bucket_range::BucketRange;
+pub use time::grid::BucketGrid;
 pub use time::{gaps, modifiers, parts, times, zone};
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};
 
-use datafusion::logical_expr::ScalarUDF;
+use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 
 use crate::properties::{Properties, stated_by};
 
@@ -47,9 +48,15 @@ pub fn scalar_functions() -> Vec<Arc<ScalarUDF>> {
         formatting::functions(),
         json::functions(),
         nulls::functions(),
-        aggregate::functions(),
+        toolkit::functions(),
     ]
     .concat()
+}
+
+/// All aggregates. Many replace DataFusion's aggregate of the same name.
+#[must_use]
+pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
+    [aggregate::functions(), toolkit::aggregates()].concat()
 }
 
 /// The scalar function with this name.

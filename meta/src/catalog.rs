@@ -6,6 +6,7 @@ mod attachments;
 mod chunks;
 mod compression;
 mod constraints;
+mod continuous;
 mod data_nodes;
 mod dimensions;
 mod groups;
@@ -181,7 +182,7 @@ impl Catalog {
             Command::CreateHypertable(create) => self.create_hypertable(create),
             Command::SetCompression(set) => self.set_compression(&set),
             Command::ChangeDimensions(change) => self.change_dimensions(change),
-            Command::AllocateChunks { cells, takes_turns } => self.allocate_chunks(&cells, takes_turns),
+            Command::AllocateChunks { cells, takes_turns, at } => self.allocate_chunks(&cells, takes_turns, at),
             Command::JoinNode(join) => self.join_node(join),
             Command::StartNode { start, address, sql_address, shards, log_end } => {
                 self.start_node(&start, nodes::Announcement { address, sql_address, shards, log_end })
@@ -197,6 +198,7 @@ impl Catalog {
                 self.create_object(object, replaces, if_not_exists)
             }
             Command::AlterObject(object) => self.alter_object(object),
+            Command::SetProgress { view, progress } => self.set_progress(view, progress),
             Command::DropObject { oid } => self.drop_object(oid),
             Command::AdvanceSequence { oid, count } => self.advance_sequence(oid, count),
             Command::CreateRole(role) => self.create_role(*role),

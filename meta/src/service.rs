@@ -536,6 +536,7 @@ fn takes_space(command: &Command) -> bool {
         | Command::SetCompression(_)
         | Command::ChangeDimensions(_)
         | Command::AllocateChunks { .. }
+        | Command::SetProgress { .. }
         | Command::JoinNode(_)
         | Command::CreateObject { .. }
         | Command::AlterObject(_)

@@ -63,6 +63,7 @@ fn commands() -> Vec<Command> {
         Command::AllocateChunks {
             cells: vec![Cell { table: TableId(16_384), slot: Slot(1), start: TimeUs(0) }],
             takes_turns: true,
+            at: None,
         },
         Command::SetCompression(SetCompression { namespace, table, change: Some(change) }),
     ]

@@ -16,6 +16,7 @@ pub(crate) mod actor;
 pub(crate) mod maintenance;
 pub(crate) mod catalog;
 pub(crate) mod access;
+pub(crate) mod continuous;
 mod virtual_table;
 pub(crate) mod code;
 pub(crate) mod relation;

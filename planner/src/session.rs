@@ -37,8 +37,10 @@ mod change_table;
 mod comments;
 mod truncate;
 mod hypertable;
+mod migrate;
 mod dimensions;
 mod alter;
+mod continuous;
 
 mod code;
 

@@ -23,6 +23,7 @@ mod create_table;
 mod cursors;
 mod ddl;
 mod definitions;
+pub mod continuous;
 mod dialect;
 pub(crate) mod enums;
 pub(crate) mod hypertable;
@@ -58,6 +59,7 @@ pub(crate) mod comparisons;
 pub mod constraints;
 pub(crate) mod functions;
 
+pub(crate) mod bucketed;
 mod arrays;
 mod from;
 mod json;

@@ -53,6 +53,8 @@ pub struct Hypertable {
     pub chunk_interval_us: i64,
     /// Widths of the chunks of earlier times, in the order of time.
     pub past_intervals: Vec<PastInterval>,
+    /// Qualified name of the function that returns the current time of an integer time column.
+    pub integer_now: Option<String>,
     /// Hash dimensions, in order.
     pub space: Vec<SpaceDimension>,
     /// Compression settings; `None` when compression is not enabled.
@@ -117,6 +119,8 @@ pub struct Chunk {
     pub table: TableId,
     pub slot: Slot,
     pub range: TimeRange,
+    /// Time of creation; `None` for a chunk of a release that did not record it.
+    pub created: Option<TimeUs>,
     pub epoch: Epoch,
     pub primary: NodeId,
     /// Replicas in sync, including the primary.
@@ -436,6 +440,7 @@ mod tests {
             time_column: ColumnId(1),
             chunk_interval_us: 7,
             past_intervals,
+            integer_now: None,
             space: vec![],
             compression: None,
         };

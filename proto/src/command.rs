@@ -3,6 +3,7 @@
 use crate::catalog::{Cell, NodeRole, NodeState, Table};
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
+use crate::continuous::Progress;
 use crate::ids::{ChunkId, Epoch, GroupId, JobId, NodeId, ProducerId, RoleId, SchemaVersion, TableId, Ts};
 use crate::job::{Action, Job, Schedule};
 use crate::object::{Comment, Object, SequenceRange};
@@ -37,6 +38,8 @@ pub enum Command {
         cells: Vec<Cell>,
         /// Whether chunks of tables without a space key rotate over the shards of their node.
         takes_turns: bool,
+        /// Time of creation, by the clock of the proposer.
+        at: Option<TimeUs>,
     },
     /// Adds a node to the cluster, or changes the address of one. Idempotent by (role, name).
     JoinNode(JoinNode),
@@ -91,6 +94,11 @@ pub enum Command {
     AlterObject(Object),
     DropObject {
         oid: u32,
+    },
+    /// Replaces the progress of a continuous aggregate by its next revision.
+    SetProgress {
+        view: u32,
+        progress: Progress,
     },
     /// Takes up to `count` values of a sequence.
     AdvanceSequence {
@@ -203,6 +211,8 @@ pub struct ChangeDimensions {
 pub enum DimensionChange {
     /// Width of the chunks after the last one.
     ChunkInterval(i64),
+    /// Function that returns the current integer time.
+    IntegerNow(String),
     /// All hash dimensions, as in [`CreateHypertable`].
     Space(Vec<(String, Option<u32>)>),
 }

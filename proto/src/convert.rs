@@ -6,6 +6,7 @@
 mod catalog;
 mod command;
 mod constraint;
+mod continuous;
 mod job;
 mod object;
 mod placement;

@@ -12,6 +12,7 @@ pub mod catalog;
 pub mod command;
 pub mod compression;
 pub mod constraint;
+pub mod continuous;
 pub mod convert;
 pub mod frame;
 pub mod ids;

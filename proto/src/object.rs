@@ -1,5 +1,6 @@
 //! Objects of SQL schemas other than tables: sequences, views, enum types, routines, triggers, schemas and comments.
 
+use crate::continuous::Continuous;
 use crate::ids::{ColumnId, TableId};
 use crate::types::SqlType;
 
@@ -93,6 +94,8 @@ pub struct View {
     pub columns: Vec<String>,
     /// Their types, in the same order.
     pub types: Vec<SqlType>,
+    /// Storage of a continuous aggregate; `None` for a plain view.
+    pub continuous: Option<Box<Continuous>>,
 }
 
 /// Consecutive values of a sequence: `count` values from `first`, in steps of `increment`.
@@ -116,6 +119,11 @@ impl Object {
 }
 
 impl Trigger {
+    #[must_use]
+    pub fn object_name(&self) -> String {
+        format!("{} on table {}", self.name, self.table)
+    }
+
     #[must_use]
     pub fn fires_on(&self, event: TriggerEvent) -> bool {
         self.events & event as u32 != 0
@@ -149,6 +157,17 @@ impl TriggerEvent {
 impl Default for Sequence {
     fn default() -> Self {
         Self { next: Some(1), start: 1, increment: 1, min: 1, max: i64::MAX, cycles: false, owner: None }
+    }
+}
+
+impl Object {
+    #[must_use]
+    pub fn continuous(&self) -> Option<&Continuous> {
+        if let ObjectKind::View(view) = &self.kind { view.continuous.as_deref() } else { None }
+    }
+
+    pub fn continuous_mut(&mut self) -> Option<&mut Continuous> {
+        if let ObjectKind::View(view) = &mut self.kind { view.continuous.as_deref_mut() } else { None }
     }
 }
 

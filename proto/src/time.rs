@@ -48,6 +48,12 @@ impl TimeRange {
         self.start <= time && (time < self.end || self.end == TimeUs::INFINITY)
     }
 
+    /// The times that are in both ranges. Without any, the result does not start before its end.
+    #[must_use]
+    pub fn within(self, other: Self) -> Self {
+        Self { start: self.start.max(other.start), end: self.end.min(other.end) }
+    }
+
     #[must_use]
     pub fn overlaps(self, other: Self) -> bool {
         self.start < other.end && other.start < self.end

@@ -227,6 +227,16 @@ impl Cluster {
         self.in_time(node, deadline, client.chunk_sizes(request)).await
     }
 
+    pub(super) async fn invalidations(
+        &self,
+        node: NodeId,
+        request: wire::InvalidationsRequest,
+        deadline: Instant,
+    ) -> Result<wire::InvalidationsResponse, SendError> {
+        let mut client = self.data_node(node).map_err(SendError::unsent)?;
+        self.in_time(node, deadline, client.invalidations(request)).await
+    }
+
     /// The node, if it runs in this process.
     pub(super) fn local(&self, node: NodeId) -> Option<Arc<dyn LocalDataNode>> {
         self.channels.data_node(&self.catalog.current().node(node)?.address)

@@ -157,6 +157,7 @@ mod tests {
                 time_column: ColumnId(1),
                 chunk_interval_us: 10,
                 past_intervals: vec![],
+                integer_now: None,
                 space,
                 compression: None,
             }),

@@ -447,7 +447,8 @@ impl Inner {
         let missing: Vec<Cell> =
             parts.iter().map(|part| part.cell).filter(|cell| view.chunk_at(*cell).is_none()).collect();
         if !missing.is_empty() {
-            let command = Command::AllocateChunks { cells: missing, takes_turns: true };
+            let at = std::time::UNIX_EPOCH.elapsed().ok().map(|now| meridian_proto::TimeUs(now.as_micros() as i64));
+            let command = Command::AllocateChunks { cells: missing, takes_turns: true, at };
             let proposed = self.cluster.meta.propose(command, deadline).await;
             // If the chunk was allocated all the same, it is empty: no row of this statement was sent.
             let (_, allocated) = proposed.map_err(|refusal| match refusal {

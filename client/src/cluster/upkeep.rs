@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use futures::future::try_join_all;
 use meridian_proto::catalog::{Chunk, ChunkState};
-use meridian_proto::{ChunkId, NodeId, Refusal, WIRE_VERSION, wire};
+use meridian_proto::{ChunkId, NodeId, Refusal, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
@@ -14,7 +14,7 @@ use super::{CatalogView, Cluster};
 
 /// Longest rewrite of one chunk: 10 TiB at 150 MB/s take 20 hours.
 const MAINTAIN_WAIT: Duration = Duration::from_secs(24 * 3600);
-/// Longest wait for the sizes of one node's chunks.
+/// Longest wait for the sizes or changes of one node's chunks.
 const SIZES_WAIT: Duration = Duration::from_secs(10);
 /// Longest time for which a request is retried with newer views before the caller gets an error.
 const ROUTE_TIMEOUT: Duration = Duration::from_secs(15);
@@ -121,6 +121,34 @@ impl Cluster {
             match try_join_all(asked).await {
                 Ok(answers) => return Ok(answers.into_iter().flatten().collect()),
                 Err(refusal) => routing.again(refusal).await?,
+            }
+        }
+    }
+
+    /// The times at which commits above `since` and up to `snapshot` may have changed the chunks. Dropped chunks are
+    /// left out.
+    pub async fn changes_of(
+        &self,
+        chunks: &[ChunkId],
+        since: Ts,
+        snapshot: Ts,
+    ) -> Result<Vec<wire::ChangedTimes>, Refusal> {
+        let mut routing = Routing::default();
+        loop {
+            let view = self.catalog.current();
+            let asked = by_primary(&view, chunks).into_iter().map(|(node, chunks)| {
+                let request = wire::InvalidationsRequest {
+                    wire_version: WIRE_VERSION,
+                    catalog_version: view.version().0,
+                    chunks: chunks.iter().map(|chunk| reference(chunk)).collect(),
+                    since: since.0,
+                    snapshot: snapshot.0,
+                };
+                self.invalidations(node, request, Instant::now() + SIZES_WAIT)
+            });
+            match try_join_all(asked).await {
+                Ok(answers) => return Ok(answers.into_iter().flat_map(|answer| answer.changes).collect()),
+                Err(error) => routing.again(error.refusal).await?,
             }
         }
     }

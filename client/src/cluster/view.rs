@@ -357,6 +357,7 @@ mod tests {
         Noun::Chunk(Chunk {
             id: ChunkId(id),
             oid: 20_000 + id as u32,
+            created: None,
             table: TableId(table),
             slot: Slot(slot),
             range: TimeRange { start: TimeUs(start), end: TimeUs(start + 10) },

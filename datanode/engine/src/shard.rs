@@ -300,13 +300,14 @@ impl<D: Disk> Shard<D> {
         Ok(chunk)
     }
 
-    /// Ranges of the time column that contain all rows changed by commits above `since`. A reader calls
-    /// [`Self::begin_read`] first, and has the outcomes of the foreign stages logged.
+    /// Ranges of the time column that contain all rows changed by commits above `since`, or by stages, whose
+    /// holders may have committed them already. A reader calls [`Self::begin_read`] first.
     pub fn invalidations(&self, chunk: ChunkId, epoch: Epoch, since: Ts) -> Result<Vec<(i64, i64)>, Refusal> {
         let chunk = self.inner().chunk(chunk)?;
         let state = chunk.state.borrow();
         state.replica.check(epoch)?;
-        Ok(state.replica.state().invalidations.since(since).collect())
+        let staged = state.replica.state().stages.values().filter_map(|stage| stage.time);
+        Ok(state.replica.state().invalidations.since(since).chain(staged).collect())
     }
 
     /// Flushes every chunk and releases log files.

@@ -50,11 +50,14 @@ pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
 }
 
 /// The state of the calculation after some values.
-#[derive(Clone, Copy, Debug, Default, PartialEq)]
+#[derive(Clone, Copy, PartialEq, prost::Message)]
 pub(crate) struct Moments {
+    #[prost(double, tag = "1")]
     pub count: f64,
+    #[prost(double, tag = "2")]
     pub sum: f64,
     /// Sum of the squared distances from the mean.
+    #[prost(double, tag = "3")]
     pub squares: f64,
 }
 
@@ -182,12 +185,12 @@ impl AggregateUDFImpl for Deviation {
     }
 }
 
-pub(crate) fn numbers(column: &ArrayRef) -> &Float64Array {
+fn numbers(column: &ArrayRef) -> &Float64Array {
     column.as_primitive::<Float64Type>()
 }
 
 /// The moments of each row of a state.
-pub(crate) fn moments_of(states: &[ArrayRef]) -> Result<impl Iterator<Item = Moments> + '_> {
+fn moments_of(states: &[ArrayRef]) -> Result<impl Iterator<Item = Moments> + '_> {
     let [counts, sums, squares] = states else { return internal_err!("a deviation has three states") };
     let (counts, sums, squares) = (numbers(counts).values(), numbers(sums).values(), numbers(squares).values());
     let moments = counts.iter().zip(sums.iter()).zip(squares.iter());

@@ -1,4 +1,4 @@
-//! Aggregates, and the functions that read their summaries.
+//! PostgreSQL's aggregates, and `first`, `last` and `histogram`.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -14,24 +14,14 @@ pub(crate) mod histogram;
 pub(crate) mod interval_sums;
 pub(crate) mod moving;
 pub(crate) mod ordered_sets;
-pub mod summaries;
-pub(crate) mod points;
-pub(crate) mod sketches;
-pub(crate) mod statistics;
 pub(crate) mod wide_sums;
 pub(crate) mod sums;
 
 use std::sync::Arc;
 
-use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
+use datafusion::logical_expr::AggregateUDF;
 
-pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
-    [summaries::functions(), sketches::functions()].concat()
-}
-
-/// All aggregates. Most of them replace DataFusion's aggregate of the same name.
-#[must_use]
-pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
+pub(crate) fn functions() -> Vec<Arc<AggregateUDF>> {
     let mut functions = vec![
         Arc::new(AggregateUDF::from(ends::EndValue::first())),
         Arc::new(AggregateUDF::from(ends::EndValue::last())),
@@ -44,8 +34,5 @@ pub fn aggregate_functions() -> Vec<Arc<AggregateUDF>> {
     functions.extend(deviations::functions());
     functions.extend(histogram::functions());
     functions.extend(ordered_sets::functions());
-    functions.extend(points::functions());
-    functions.extend(sketches::aggregates());
-    functions.extend(statistics::functions());
     functions
 }

@@ -6,6 +6,7 @@ pub mod zone;
 pub(crate) mod bucket;
 pub(crate) mod ages;
 pub(crate) mod bucket_range;
+pub(crate) mod grid;
 pub(crate) mod dates;
 pub mod parts;
 pub(crate) mod make;

@@ -12,7 +12,7 @@ const SHARD_TURNS: i128 = 5040 << 10;
 
 impl Catalog {
     /// Creates chunks for all of the cells or for none. Idempotent: a cell keeps the chunk that it has.
-    pub(super) fn allocate_chunks(&mut self, cells: &[Cell], takes_turns: bool) -> Outcome {
+    pub(super) fn allocate_chunks(&mut self, cells: &[Cell], takes_turns: bool, at: Option<TimeUs>) -> Outcome {
         let mut places = Vec::with_capacity(cells.len());
         for cell in cells {
             let (table, range) = self.check_cell(*cell)?;
@@ -25,19 +25,27 @@ impl Catalog {
         }
         let chunks = cells.iter().zip(places).map(|(cell, (range, shard_turn, nodes))| match nodes {
             // If the command names a cell twice, the first mention has created the chunk.
-            Some(nodes) if !self.cells.contains_key(cell) => self.create_chunk(*cell, range, shard_turn, nodes),
+            Some(nodes) if !self.cells.contains_key(cell) => self.create_chunk(*cell, range, shard_turn, nodes, at),
             _ => self.cells[cell],
         });
         Ok(Reply::Chunks(chunks.collect()))
     }
 
-    fn create_chunk(&mut self, cell: Cell, range: TimeRange, shard_turn: u32, nodes: Vec<NodeId>) -> ChunkId {
+    fn create_chunk(
+        &mut self,
+        cell: Cell,
+        range: TimeRange,
+        shard_turn: u32,
+        nodes: Vec<NodeId>,
+        created: Option<TimeUs>,
+    ) -> ChunkId {
         self.counters.chunk += 1;
         let id = ChunkId(self.counters.chunk);
         let oid = self.next_oid();
         self.put_chunk(Chunk {
             id,
             oid,
+            created,
             table: cell.table,
             slot: cell.slot,
             range,
@@ -72,6 +80,8 @@ impl Catalog {
             self.put_chunk(Chunk { state: ChunkState::Dropping, ..Chunk::clone(&chunk) });
             dropped.push(*id);
         }
+        let ranges: Vec<TimeRange> = dropped.iter().map(|id| self.dropping[id].range).collect();
+        self.invalidate(table, &ranges);
         Ok(Reply::Chunks(dropped))
     }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::{Hypertable, PastInterval, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, DimensionChange, Reply};
-use meridian_proto::{Refusal, SchemaVersion, TimeUs};
+use meridian_proto::{Refusal, SchemaVersion, TimeRange, TimeUs};
 
 use super::hypertables::{check_keys, chunk_interval};
 use super::{Catalog, Outcome};
@@ -20,10 +20,15 @@ impl Catalog {
         };
         match change.change {
             DimensionChange::ChunkInterval(interval) => self.set_chunk_interval(&table, hypertable, interval)?,
+            DimensionChange::IntegerNow(name) => {
+                let kind = TableKind::Hypertable(Hypertable { integer_now: Some(name), ..hypertable.clone() });
+                self.put_table(Table { kind, ..Table::clone(&table) });
+            }
             DimensionChange::Space(space) => {
                 let space = self.space_dimensions(&table, &space, hypertable.time_column)?;
                 check_keys(&table, hypertable.time_column, &space)?;
                 self.check_sealed(&table, &change.sealed)?;
+                self.invalidate(id, &[TimeRange::ALL]);
                 let group = Arc::clone(&self.groups[&table.group]);
                 let pinned = group.pinned().unwrap_or_default();
                 let hypertable = Hypertable { space, past_intervals: vec![], ..hypertable.clone() };
@@ -62,7 +67,6 @@ impl Catalog {
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::TimeRange;
     use meridian_proto::command::Command;
 
     use super::super::tests::{Lab, create_hypertable, create_table};

@@ -48,6 +48,7 @@ impl Catalog {
             time_column: time.id,
             chunk_interval_us,
             past_intervals: vec![],
+            integer_now: None,
             space,
             compression: None,
         };
@@ -180,6 +181,7 @@ pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]
         time_column: time,
         chunk_interval_us: 1,
         past_intervals: vec![],
+        integer_now: None,
         space: space.to_vec(),
         compression: None,
     });

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::{NounKey, number_in_batch};
 use meridian_proto::command::Reply;
+use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind};
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, FIRST_OID, Refusal, TableId};
@@ -74,6 +75,10 @@ impl Catalog {
             && now.next == Some(NEXT_UNCHANGED)
         {
             now.next = was.next.filter(|next| (now.min..=now.max).contains(next));
+        }
+        // A refresh may have committed since the statement read the definition.
+        if let Some((now, was)) = object.continuous_mut().zip(was.continuous()) {
+            now.progress = was.progress.clone();
         }
         let is_same = was.namespace == object.namespace && was.name == object.name;
         let is_taken = self.object_by_name(&object.namespace, &object.name).is_some()
@@ -159,7 +164,7 @@ impl Catalog {
     pub(super) fn has_schema(&self, name: &str) -> bool {
         let is_it = |object: &Arc<Object>| object.name == name && matches!(object.kind, ObjectKind::Schema);
         let is_private = workspace_of(name).is_some_and(|oid| self.workspaces.contains_key(&oid));
-        name == super::tables::PUBLIC || is_private || self.objects.values().any(is_it)
+        [super::tables::PUBLIC, INTERNAL].contains(&name) || is_private || self.objects.values().any(is_it)
     }
 
     pub(super) fn object_by_name(&self, namespace: &str, name: &str) -> Option<&Arc<Object>> {

@@ -87,6 +87,11 @@ impl Catalog {
         }
         let mut access = self.access.get(&oid).map_or_else(|| Access::initial(oid), |access| Access::clone(access));
         access.change(change);
+        // The hypertable of a continuous aggregate has the owner and the privileges of its view.
+        if let Some(continuous) = self.objects.get(&oid).and_then(|object| object.continuous()) {
+            let object = continuous.materialization.0;
+            self.put_access(Access { object, ..access.clone() });
+        }
         self.put_access(access);
         Ok(Reply::Done)
     }

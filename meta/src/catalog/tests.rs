@@ -64,7 +64,9 @@ impl Lab {
 
     pub fn allocate(&mut self, cells: &[(&str, u32, i64)]) -> Vec<ChunkId> {
         let cells = cells.iter().map(|(name, slot, start)| cell(self.table(name).id, *slot, *start)).collect();
-        let Reply::Chunks(chunks) = self.ok(Command::AllocateChunks { cells, takes_turns: true }) else { panic!() };
+        let Reply::Chunks(chunks) = self.ok(Command::AllocateChunks { cells, takes_turns: true, at: None }) else {
+            panic!()
+        };
         chunks
     }
 }
@@ -390,7 +392,7 @@ fn cells_that_cannot_be_are_refused_all_together() {
     lab.ok(create_table("cpu"));
     lab.ok(create_hypertable("cpu", &[("host", Some(4))]));
     let id = lab.table("cpu").id;
-    let with = |bad| Command::AllocateChunks { cells: vec![cell(id, 0, 0), bad], takes_turns: true };
+    let with = |bad| Command::AllocateChunks { cells: vec![cell(id, 0, 0), bad], takes_turns: true, at: None };
     lab.refused(with(cell(id, 4, 0)), "40001", "could not serialize access: table 16384 has no slot 4");
     lab.refused(with(cell(id, 0, 5)), "40001", "could not serialize access: no chunk of table 16384 starts at 5");
     let gone = "could not serialize access: table 9 was dropped";
@@ -428,7 +430,7 @@ fn intervals_without_space_dimension_start_on_the_shards_of_each_node_in_turn() 
     assert_eq!(places.len(), 4, "{places:?}");
     // A log may have commands of an older release, which placed all chunks on one shard.
     let cells = vec![cell(lab.table("events").id, 0, 5 * WEEK)];
-    let Reply::Chunks(old) = lab.ok(Command::AllocateChunks { cells, takes_turns: false }) else { panic!() };
+    let Reply::Chunks(old) = lab.ok(Command::AllocateChunks { cells, takes_turns: false, at: None }) else { panic!() };
     assert_eq!(lab.catalog.chunks[&old[0]].shard_turn, 0);
 }
 
@@ -442,7 +444,11 @@ fn a_chunk_of_a_dead_node_is_made_elsewhere_and_of_no_node_nowhere() {
     assert_eq!(lab.catalog.chunks[&chunk].primary, NodeId(1));
     lab.ok(Command::SetNodeState { node: NodeId(1), state: NodeState::Dead });
     let cells = vec![cell(lab.table("cpu").id, 0, 0)];
-    lab.refused(Command::AllocateChunks { cells, takes_turns: true }, "57P03", "not available: no data node is alive");
+    lab.refused(
+        Command::AllocateChunks { cells, takes_turns: true, at: None },
+        "57P03",
+        "not available: no data node is alive",
+    );
 }
 
 #[test]
@@ -688,7 +694,7 @@ fn random_command(random: &mut ChaCha8Rng) -> Command {
         5 | 6 => {
             let table = TableId(16_384 + random.random_range(0..8));
             let cells = (0..3).map(|slot| cell(table, slot, random.random_range(-2..3) * WEEK)).collect();
-            Command::AllocateChunks { cells, takes_turns: random.random_bool(0.5) }
+            Command::AllocateChunks { cells, takes_turns: random.random_bool(0.5), at: None }
         }
         7 => join(NodeRole::Data, &format!("d:{}", random.random_range(0..4))),
         8 => start(node, random.random_range(1..5), &format!("d:{}", node.0)),

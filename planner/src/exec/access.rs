@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass, PUBLIC_SCHEMA_OID, Privileges};
 
@@ -35,7 +36,7 @@ impl StatementCatalog {
     }
 
     pub(crate) fn check_schema(&self, namespace: &str, wanted: Privileges) -> Result<(), SqlError> {
-        if self.actor.is_superuser {
+        if self.actor.is_superuser || (namespace == INTERNAL && wanted == Privileges::USAGE) {
             return Ok(());
         }
         let is_it = |object: &Arc<Object>| matches!(object.kind, ObjectKind::Schema) && object.name == namespace;

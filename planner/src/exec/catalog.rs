@@ -10,6 +10,7 @@ use datafusion::logical_expr::LogicalPlanBuilder;
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::{CatalogDelta, NounKey, Table};
 use meridian_proto::command::Command;
+use meridian_proto::continuous::Progress;
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, NodeId, TableId};
@@ -36,7 +37,11 @@ pub(crate) struct Overlay {
     /// Definitions of the created and altered tables.
     pub altered: BTreeMap<TableId, Arc<Table>>,
     pub comments: Vec<Comment>,
-    /// Changes of jobs.
+    /// Progress of the continuous aggregates that the transaction has refreshed, by OID.
+    pub refreshed: BTreeMap<u32, Progress>,
+    /// The catalog at the snapshot that the transaction keeps.
+    pub first_view: Option<Arc<CatalogView>>,
+    /// Changes of jobs and of dimensions, made by functions.
     pub jobs: Vec<Command>,
     /// Relations of the running statement by name, such as the rows for RETURNING.
     pub results: Vec<(String, Arc<dyn TableProvider>)>,

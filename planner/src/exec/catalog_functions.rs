@@ -3,6 +3,7 @@
 //! one it is part of the commit.
 
 mod actions;
+mod ages;
 mod arguments;
 mod data_nodes;
 mod dimensions;
@@ -30,7 +31,7 @@ use meridian_proto::command::{Command, Reply};
 pub(super) use self::data_nodes::node_row;
 pub(super) use self::jobs::alter_job;
 use self::policies::Policy;
-pub(crate) use self::policies::call_of;
+pub(crate) use self::policies::{call_of, refresh_of_job};
 pub(super) use self::views::{JobView, job_errors, job_stats, jobs_view};
 use super::catalog::StatementCatalog;
 use crate::catalog_types::CatalogType;
@@ -61,6 +62,7 @@ struct Function {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Returns {
     Int4,
+    Int8,
     Bool,
     Void,
     /// A record, as text.
@@ -75,13 +77,22 @@ const fn procedure(name: &'static str, run: fn(Call) -> BoxFuture<'static, Answe
     Function { name, is_procedure: true, returns: Returns::Void, run }
 }
 
-const FUNCTIONS: [Function; 15] = [
+const FUNCTIONS: &[Function] = &[
     function("set_chunk_time_interval", Returns::Void, |call| dimensions::set_chunk_interval(call).boxed()),
     function("set_partitioning_interval", Returns::Void, |call| dimensions::set_chunk_interval(call).boxed()),
     function("set_integer_now_func", Returns::Void, |call| dimensions::set_integer_now(call).boxed()),
     function("attach_tablespace", Returns::Void, |call| dimensions::attach_tablespace(call).boxed()),
     function("detach_tablespace", Returns::Int4, |call| dimensions::detach_tablespace(call).boxed()),
     function("detach_tablespaces", Returns::Int4, |call| dimensions::detach_tablespaces(call).boxed()),
+    function("reorder_chunk", Returns::Void, |call| dimensions::reorder_chunk(call).boxed()),
+    function("hypertable_index_size", Returns::Int8, |call| dimensions::index_size(call).boxed()),
+    function("add_continuous_aggregate_policy", Returns::Int4, |call| policies::add_refresh(call).boxed()),
+    function("remove_continuous_aggregate_policy", Returns::Void, |call| {
+        policies::remove(Policy::Refresh, call).boxed()
+    }),
+    function("add_reorder_policy", Returns::Int4, |call| policies::add_reorder(call).boxed()),
+    function("remove_reorder_policy", Returns::Void, |call| policies::remove(Policy::Reorder, call).boxed()),
+    procedure("policy_reorder", |call| policies::run_call(Policy::Reorder, call).boxed()),
     function("add_retention_policy", Returns::Int4, |call| policies::add(Policy::Retention, call).boxed()),
     function("add_compression_policy", Returns::Int4, |call| policies::add(Policy::Compression, call).boxed()),
     function("remove_retention_policy", Returns::Void, |call| policies::remove(Policy::Retention, call).boxed()),
@@ -143,6 +154,7 @@ impl ScalarUDFImpl for CatalogFunction {
     fn return_type(&self, _types: &[DataType]) -> Result<DataType> {
         Ok(match self.function.returns {
             Returns::Int4 => DataType::Int32,
+            Returns::Int8 => DataType::Int64,
             Returns::Bool => DataType::Boolean,
             Returns::Void | Returns::Record => DataType::Utf8,
         })
@@ -152,6 +164,7 @@ impl ScalarUDFImpl for CatalogFunction {
         let name = self.function.name;
         Ok(Arc::new(match self.function.returns {
             Returns::Int4 => SqlType::Int4.field(name, true),
+            Returns::Int8 => SqlType::Int8.field(name, true),
             Returns::Bool => SqlType::Bool.field(name, true),
             Returns::Void => CatalogType::Void.field(name, true),
             Returns::Record => SqlType::Text.field(name, true),

@@ -11,7 +11,7 @@ use futures::FutureExt;
 use meridian_client::cluster::ChunkSizes;
 use meridian_proto::catalog::{Chunk, Hypertable, Table};
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::{ChunkId, NodeId};
+use meridian_proto::{ChunkId, NodeId, TimeRange};
 
 use super::catalog::StatementCatalog;
 use super::catalog_functions::{Call, alter_job, node_row};
@@ -88,8 +88,15 @@ fn chosen(catalog: &StatementCatalog, call: &SetCall) -> Result<(Arc<Table>, Vec
     };
     let table = catalog.hypertable(relation)?;
     let fits = |chunk: &Arc<Chunk>| {
-        call.older_than.is_none_or(|older| chunk.range.end <= older)
-            && call.newer_than.is_none_or(|newer| chunk.range.start >= newer)
+        let range = if call.is_by_creation {
+            chunk.created.map(|at| TimeRange { start: at, end: at })
+        } else {
+            Some(chunk.range)
+        };
+        range.is_some_and(|range| {
+            call.older_than.is_none_or(|older| range.end <= older)
+                && call.newer_than.is_none_or(|newer| range.start >= newer)
+        })
     };
     let chunks = catalog.chunks_of(&table).into_iter().filter(fits).collect();
     Ok((table, chunks))

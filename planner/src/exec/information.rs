@@ -16,16 +16,27 @@ use super::actor::role_name;
 use super::catalog::StatementCatalog;
 use super::catalog_functions::{JobView, job_errors, job_stats, jobs_view};
 use super::chunk_rows::{data_nodes_of, node_name};
+use super::continuous::Aggregate;
 use super::relation::{INTERNAL, chunk_name};
 use super::virtual_table::{Row, VirtualTable, count, text, texts};
 use crate::error::SqlError;
+use crate::sql::statement::Name;
 use crate::sql::types::row_schema;
 
 pub(crate) const TIMESCALEDB_INFORMATION: &str = "timescaledb_information";
 /// Names of the views that `information_table` provides. Their OIDs depend on their positions, so new names must be
 /// added at the end.
-pub(crate) const INFORMATION_VIEWS: [&str; 8] =
-    ["hypertables", "dimensions", "chunks", "compression_settings", "data_nodes", "jobs", "job_stats", "job_errors"];
+pub(crate) const INFORMATION_VIEWS: [&str; 9] = [
+    "hypertables",
+    "dimensions",
+    "chunks",
+    "compression_settings",
+    "data_nodes",
+    "jobs",
+    "job_stats",
+    "job_errors",
+    "continuous_aggregates",
+];
 
 type Columns = &'static [(&'static str, SqlType)];
 type Rows = fn(&StatementCatalog) -> Vec<Row>;
@@ -38,6 +49,7 @@ pub(super) fn information_table(catalog: &StatementCatalog, name: &str) -> Optio
         "dimensions" => (DIMENSIONS.to_vec(), dimensions),
         "compression_settings" => (COMPRESSION_SETTINGS.to_vec(), compression_settings),
         "data_nodes" => (with_lists(DATA_NODES, &["options"]), data_nodes),
+        "continuous_aggregates" => (CONTINUOUS_AGGREGATES.to_vec(), continuous_aggregates),
         "chunks" => return Some(chunks(catalog)),
         "jobs" => of_jobs(jobs_view()),
         "job_stats" => of_jobs(job_stats()),
@@ -100,7 +112,7 @@ fn owner_of(catalog: &StatementCatalog, table: &Table) -> String {
 
 fn hypertables(catalog: &StatementCatalog) -> Vec<Row> {
     let row = |table: &Arc<Table>| {
-        let hypertable = table.hypertable()?;
+        let hypertable = table.hypertable().filter(|_| table.namespace != INTERNAL)?;
         Some(vec![
             text(&table.namespace),
             text(&table.name),
@@ -116,6 +128,39 @@ fn hypertables(catalog: &StatementCatalog) -> Vec<Row> {
         ])
     };
     of_hypertables(catalog).iter().filter_map(row).collect()
+}
+
+const CONTINUOUS_AGGREGATES: Columns = &[
+    ("hypertable_schema", SqlType::Text),
+    ("hypertable_name", SqlType::Text),
+    ("view_schema", SqlType::Text),
+    ("view_name", SqlType::Text),
+    ("view_owner", SqlType::Text),
+    ("materialized_only", SqlType::Bool),
+    ("compression_enabled", SqlType::Bool),
+    ("materialization_hypertable_schema", SqlType::Text),
+    ("materialization_hypertable_name", SqlType::Text),
+    ("view_definition", SqlType::Text),
+    ("finalized", SqlType::Bool),
+];
+
+fn continuous_aggregates(catalog: &StatementCatalog) -> Vec<Row> {
+    let row = |Aggregate { object, query, continuous, materialization, source }| {
+        vec![
+            text(&source.namespace),
+            text(&source.name),
+            text(&object.namespace),
+            text(&object.name),
+            text(owner_of(catalog, &materialization)),
+            ScalarValue::from(!continuous.is_real_time),
+            ScalarValue::from(materialization.hypertable().is_some_and(|of| of.compression.is_some())),
+            text(&materialization.namespace),
+            text(&materialization.name),
+            text(format!(" {query};")),
+            ScalarValue::from(true),
+        ]
+    };
+    catalog.objects().iter().filter_map(|object| catalog.aggregate_of(object)).map(row).collect()
 }
 
 const DIMENSIONS: Columns = &[
@@ -155,7 +200,7 @@ fn dimensions(catalog: &StatementCatalog) -> Vec<Row> {
             text("Time"),
             ScalarValue::IntervalMonthDayNano(interval),
             ScalarValue::Int64(integer),
-            NULL_TEXT,
+            ScalarValue::Utf8(catalog.integer_now_of(&table).and_then(|name| Some(Name::parse(&name).ok()?.name))),
             ScalarValue::Int16(None),
         ]);
         rows.push(time);
@@ -313,7 +358,6 @@ fn chunk_row(
         ScalarValue::Boolean(is_compressed),
         NULL_TEXT,
         texts(chunk.in_sync.iter().map(|node| node_name(catalog, *node))),
-        // The catalog does not record this time.
-        ScalarValue::TimestampMicrosecond(None, Some(Arc::from("UTC"))),
+        ScalarValue::TimestampMicrosecond(chunk.created.map(|at| at.0), Some(Arc::from("UTC"))),
     ]
 }

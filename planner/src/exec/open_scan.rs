@@ -83,8 +83,8 @@ impl Relations for OpenCatalog<'_> {
         Some(Arc::new(OpenTable { table, schema }))
     }
 
-    fn view(&self, _schema: Option<&str>, _name: &str) -> Option<View> {
-        None
+    fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<View>, SqlError> {
+        Ok(None)
     }
 
     fn function(&self, _name: &str, _environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {

@@ -6,12 +6,15 @@ use datafusion::catalog::TableProvider;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::SqlType;
 use meridian_proto::object::{Object, ObjectKind, View};
+use meridian_proto::role::Privileges;
 
 use super::catalog::{PUBLIC, StatementCatalog};
 use super::chunk_rows::rows_of;
 use super::cluster_views::cluster_view;
 use super::information::{TIMESCALEDB_INFORMATION, information_table};
+use super::relation::Relation;
 use super::system::{self, StatementObjects, system_table};
+use super::table::MeridianTable;
 use super::upkeep::{self};
 use super::{catalog_functions, sequence_functions};
 use crate::error::SqlError;
@@ -25,7 +28,10 @@ use crate::sql::statement::Name;
 
 impl Relations for StatementCatalog {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
-        self.check_read(schema, name)
+        match self.named_chunk(&Name { schema: schema.map(str::to_owned), name: name.to_owned() }) {
+            Some(Relation::Chunk(table, _)) => self.check_table(&table, Privileges::SELECT),
+            _ => self.check_read(schema, name),
+        }
     }
 
     fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>> {
@@ -44,15 +50,18 @@ impl Relations for StatementCatalog {
             return information_table(self, name);
         }
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
+        if let Some(Relation::Chunk(table, chunk)) = self.named_chunk(&name) {
+            return Some(Arc::new(MeridianTable::new(table, self.reader()).of_chunk(chunk.id)));
+        }
         self.resolve(&name).map_or_else(|| system::sequence_table(self, &name), |table| self.provider(&table))
     }
 
-    fn view(&self, schema: Option<&str>, name: &str) -> Option<View> {
+    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError> {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
-        match &self.object(&name)?.kind {
-            ObjectKind::View(view) => Some(view.clone()),
-            _ => None,
-        }
+        let Some(object) = self.object(&name) else { return Ok(None) };
+        let ObjectKind::View(view) = &object.kind else { return Ok(None) };
+        let Some(aggregate) = self.aggregate_of(&object) else { return Ok(Some(view.clone())) };
+        Ok(Some(View { query: aggregate.shown_rows(self)?, ..view.clone() }))
     }
 
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {

@@ -245,6 +245,7 @@ pub(crate) mod tests {
         Chunk {
             id: ChunkId(id),
             oid: id as u32,
+            created: None,
             table,
             slot: Slot(slot),
             range,
@@ -275,6 +276,7 @@ pub(crate) mod tests {
             time_column: ColumnId(1),
             chunk_interval_us: US_PER_DAY,
             past_intervals: vec![],
+            integer_now: None,
             space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
             compression: None,
         });

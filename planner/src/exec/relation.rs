@@ -1,16 +1,16 @@
-//! Resolves a `regclass` by name or OID to a table or a chunk of a hypertable.
+//! Resolves a `regclass` by name or OID to a table or a chunk of a hypertable. A continuous aggregate stands for its
+//! materialization.
 
 use std::sync::Arc;
 
 use meridian_proto::ChunkId;
 use meridian_proto::catalog::{Chunk, ChunkState, Hypertable, Table};
+pub(crate) use meridian_proto::continuous::INTERNAL;
 
 use super::catalog::{StatementCatalog, without_hidden};
+use super::continuous::Aggregate;
 use crate::error::SqlError;
 use crate::sql::statement::Name;
-
-/// The SQL schema of all chunks.
-pub(crate) const INTERNAL: &str = "_timescaledb_internal";
 
 #[derive(Clone, Debug)]
 pub(crate) enum Relation {
@@ -28,9 +28,10 @@ pub(crate) fn qualified_chunk_name(hypertable: &Hypertable, chunk: ChunkId) -> S
     format!("{INTERNAL}.{}", chunk_name(hypertable, chunk))
 }
 
-/// The hypertable's and chunk's numbers in a chunk's name.
+/// The hypertable's and chunk's numbers in a chunk's name. Scripts for a single node leave out `_dist`.
 fn parse_chunk_name(name: &str) -> Option<(u32, ChunkId)> {
-    let (hypertable, chunk) = name.strip_prefix("_dist_hyper_")?.strip_suffix("_chunk")?.split_once('_')?;
+    let (hypertable, chunk) =
+        name.strip_prefix("_dist").unwrap_or(name).strip_prefix("_hyper_")?.strip_suffix("_chunk")?.split_once('_')?;
     Some((hypertable.parse().ok()?, ChunkId(chunk.parse().ok()?)))
 }
 
@@ -54,10 +55,7 @@ impl StatementCatalog {
             return self.relation_by_oid(oid);
         }
         let name = Name::parse(text)?;
-        let found = match &name.schema {
-            Some(schema) if schema == INTERNAL => self.chunk_by_name(&name.name),
-            _ => self.resolve(&name).map(Relation::Table),
-        };
+        let found = self.named_chunk(&name).or_else(|| self.storage(&name).map(Relation::Table));
         found.ok_or_else(|| name.not_found())
     }
 
@@ -65,14 +63,15 @@ impl StatementCatalog {
         let table = self.tables().into_iter().find(|table| table.id.0 == oid).map(Relation::Table);
         let chunk = || self.chunk(self.view.chunks().find(|chunk| chunk.oid == oid)?);
         let missing = || SqlError::new("42P01", format!("relation with OID {oid} does not exist"));
-        table.or_else(chunk).ok_or_else(missing)
+        let stored = || Some(Relation::Table(self.aggregate_by_oid(oid)?.materialization));
+        table.or_else(stored).or_else(chunk).ok_or_else(missing)
     }
 
-    fn chunk_by_name(&self, name: &str) -> Option<Relation> {
-        let (_, id) = parse_chunk_name(name)?;
+    pub(super) fn named_chunk(&self, Name { schema, name }: &Name) -> Option<Relation> {
+        let (_, id) = parse_chunk_name(name).filter(|_| schema.as_deref() == Some(INTERNAL))?;
         // Compared with the chunk's real name. Others could be parsed to the same numbers, such as one with leading
         // zeros.
-        self.chunk(self.view.chunk(id)?).filter(|relation| relation.name() == name)
+        self.chunk(self.view.chunk(id)?).filter(|relation| relation.name().ends_with(name))
     }
 
     fn chunk(&self, chunk: &Arc<Chunk>) -> Option<Relation> {
@@ -95,6 +94,22 @@ impl StatementCatalog {
                     .with_hint("The operation is only possible on a hypertable or continuous aggregate."))
             }
         }
+    }
+
+    /// Finds the continuous aggregate with this name, which must belong to the statement's role.
+    pub(crate) fn owned_aggregate(&self, text: &str) -> Result<Aggregate, SqlError> {
+        let relation = self.relation(text)?;
+        let found = if let Relation::Table(table) = &relation { self.aggregate_in(table.id) } else { None };
+        let other =
+            || SqlError::new("22023", format!("relation \"{}\" is not a continuous aggregate", relation.name()));
+        let aggregate = found.ok_or_else(other)?;
+        self.check_owner(aggregate.object.oid, "view", &aggregate.object.name).map(|()| aggregate)
+    }
+
+    /// Names of the data nodes to which a table is limited; empty if it may use all.
+    pub(crate) fn chosen_nodes(&self, table: &Table) -> Vec<String> {
+        let Some(group) = self.view.group(table.group) else { return Vec::new() };
+        group.pinned().into_iter().flatten().filter_map(|id| Some(self.view.node(id)?.name.clone())).collect()
     }
 
     /// The chunks of a table in the order of their creation.
@@ -121,7 +136,7 @@ mod tests {
     #[test]
     fn chunk_names_are_read_as_they_are_written() {
         assert_eq!(parse_chunk_name("_dist_hyper_1_100_chunk"), Some((1, ChunkId(100))));
-        for name in ["_dist_hyper_1_chunk", "_dist_hyper__1_chunk", "_dist_hyper_1_x_chunk", "_hyper_1_1_chunk", "t"] {
+        for name in ["_dist_hyper_1_chunk", "_dist_hyper__1_chunk", "_dist_hyper_1_x_chunk", "t"] {
             assert_eq!(parse_chunk_name(name), None, "{name}");
         }
     }

@@ -13,6 +13,7 @@ use datafusion::physical_plan::empty::EmptyExec;
 use datafusion::physical_plan::limit::LocalLimitExec;
 use meridian_client::cluster::CatalogView;
 use meridian_fragment::ChunkScanExec;
+use meridian_proto::ChunkId;
 use meridian_proto::catalog::Table;
 
 use super::prune::{Targets, bounds, prune};
@@ -72,12 +73,18 @@ pub(crate) struct MeridianTable {
     pub(super) table: Arc<Table>,
     schema: SchemaRef,
     reader: TableReader,
+    /// The only chunk to read; `None` for all.
+    chunk: Option<ChunkId>,
 }
 
 impl MeridianTable {
     pub(crate) fn new(table: Arc<Table>, reader: TableReader) -> Self {
         let schema = table.schema.arrow();
-        Self { table, schema, reader }
+        Self { table, schema, reader, chunk: None }
+    }
+
+    pub(crate) fn of_chunk(self, chunk: ChunkId) -> Self {
+        Self { chunk: Some(chunk), ..self }
     }
 }
 
@@ -126,7 +133,11 @@ impl MeridianTable {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let predicates = predicates(state, &self.schema, filters)?;
         let leaf = leaf_of(&self.table, &self.schema, projection)?;
-        let (leaf, targets) = self.reader.targets(&self.table, &leaf, &predicates)?;
+        let (leaf, mut targets) = self.reader.targets(&self.table, &leaf, &predicates)?;
+        if let Some(only) = self.chunk {
+            targets.targets.iter_mut().for_each(|target| target.chunks.retain(|(chunk, _)| *chunk == only));
+            targets.targets.retain(|target| !target.chunks.is_empty());
+        }
         self.reader.scan(&self.table, leaf, targets, limit.filter(|_| filters.is_empty()))
     }
 }

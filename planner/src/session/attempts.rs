@@ -67,6 +67,7 @@ impl Session {
             | Statement::Truncate { .. }
             | Statement::CreateTable(_)
             | Statement::CreateTableAs(_)
+            | Statement::Continuous(_)
             | Statement::DropTable { .. }
             | Statement::ChangeTable(_)
             | Statement::CreateObject(_)
@@ -75,6 +76,7 @@ impl Session {
             | Statement::Comment { .. }
             | Statement::DiscardTemporary => Manner::InTransaction,
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => Manner::InTransaction,
+            Statement::CreateHypertable(call) if call.migrate_data => Manner::InTransaction,
             _ => Manner::Once,
         }
     }

@@ -17,6 +17,7 @@ impl Session {
         let event = match (statement, outcome) {
             (Statement::CreateTableAs(_), Ok(_)) => "CREATE TABLE AS",
             (Statement::CreateHypertable(call), Ok(_)) => call.function,
+            (Statement::ComputedCall(call), Ok(_)) => call.function,
             (_, Ok(Outcome::Done { tag })) if AUDITED.iter().any(|word| tag.starts_with(word)) => tag,
             (_, Err(error)) if error.sqlstate == "42501" => "permission denied",
             _ => return,

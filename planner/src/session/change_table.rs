@@ -28,10 +28,15 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(change.tag)?;
         let catalog = self.catalog_now(cancel).await?;
+        if let Some(aggregate) = catalog.aggregate(&change.table) {
+            Box::pin(self.change_aggregate(&aggregate, &change.actions, &catalog, cancel)).await?;
+            return Ok(done(change.tag));
+        }
         let Some(before) = catalog.resolve(&change.table) else {
             return self.change_other(change, &catalog).await.map(|()| done(change.tag));
         };
         catalog.check_table_owner(&before)?;
+        catalog.check_materialization_kept(&before, &change.actions)?;
         self.lock_table(before.id, None, cancel).await?;
         let mut actions: Vec<&TableAction> = change.actions.iter().collect();
         actions.sort_by_key(|action| pass(action));
@@ -61,7 +66,7 @@ impl Session {
         self.change_object(&object, &change, catalog).await
     }
 
-    async fn change_one(
+    pub(super) async fn change_one(
         &mut self,
         id: TableId,
         action: &TableAction,

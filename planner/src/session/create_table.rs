@@ -3,6 +3,7 @@
 
 use std::sync::Arc;
 
+use datafusion::logical_expr::LogicalPlan;
 use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::{Table, TableKind, table_of_batch};
@@ -110,7 +111,11 @@ impl Session {
         Ok(Some(name))
     }
 
-    async fn create_private(&mut self, mut table: Table, catalog: &StatementCatalog) -> Result<TableId, SqlError> {
+    pub(super) async fn create_private(
+        &mut self,
+        mut table: Table,
+        catalog: &StatementCatalog,
+    ) -> Result<TableId, SqlError> {
         let namespace = private_namespace(self.workspace().await?);
         let name = free_name(&table.name, |name| catalog.view.table_by_name(&namespace, name).is_none());
         let create = CreateTableCommand {
@@ -142,7 +147,7 @@ impl Session {
 }
 
 /// The table that a statement defines, and the sequences of its columns.
-fn defined(
+pub(super) fn defined(
     create: &CreateTable,
     namespace: String,
     catalog: &StatementCatalog,
@@ -227,13 +232,18 @@ fn columns_of_query(
     parameters: &[ScalarValue],
 ) -> Result<Vec<Column>, SqlError> {
     let plan = planning.analyze(bind(planning.query(&create.query, &types_of(parameters))?, parameters)?)?;
-    let found = output_columns(&plan)?;
-    if create.columns.len() > found.len() {
+    columns_of_plan(&plan, &create.columns)
+}
+
+/// The columns of a table for a plan's rows. `names` replace the first names.
+pub(super) fn columns_of_plan(plan: &LogicalPlan, names: &[String]) -> Result<Vec<Column>, SqlError> {
+    let found = output_columns(plan)?;
+    if names.len() > found.len() {
         return Err(SqlError::new("42601", "too many column names were specified"));
     }
     let column = |(index, found): (usize, OutputColumn)| Column {
         id: ColumnId(0),
-        name: create.columns.get(index).cloned().unwrap_or(found.name),
+        name: names.get(index).cloned().unwrap_or(found.name),
         // The digits of a computed numeric are no limit for later rows.
         sql_type: if matches!(found.sql_type, SqlType::Numeric(_)) && found.typmod < 0 {
             SqlType::Numeric(None)

@@ -32,6 +32,11 @@ impl Session {
     ) -> Result<(), SqlError> {
         for table in tables {
             let (catalog, what) = (self.describing_catalog(false).await?, format!("table {}", table.name));
+            if let Some(aggregate) = catalog.aggregate_in(table.id) {
+                let message =
+                    format!("cannot drop {what} because continuous aggregate {} requires it", aggregate.object.name);
+                return Err(SqlError::new("2BP01", message).with_hint("Use DROP MATERIALIZED VIEW."));
+            }
             for (other, constraint) in referring(&catalog, table.id) {
                 if tables.iter().all(|dropped| dropped.id != other.id) {
                     self.cascade_to(
@@ -102,6 +107,9 @@ impl Session {
                     }
                 }
                 self.keep(Command::DropObject { oid: object.oid })?;
+                if let Some(table) = object.continuous().and_then(|of| catalog.table(of.materialization)) {
+                    self.remove_tables(&[table], cascade, cancel).await?;
+                }
             }
             Ok(())
         })

@@ -1,5 +1,5 @@
-//! `add_dimension` and `set_number_partitions`. The slots of existing chunks cannot change, so the hypertable must be
-//! empty.
+//! `add_dimension` and `set_number_partitions`. The slots of existing chunks cannot change, so only an empty
+//! hypertable gets other ones.
 
 use std::sync::Arc;
 
@@ -50,7 +50,15 @@ impl Session {
             )
         };
         if self.has_rows(&table, &moment, cancel).await? {
-            return Err(not_empty());
+            if call.added.is_some() {
+                return Err(not_empty());
+            }
+            let message = format!(
+                "hypertable \"{}\" keeps its partitions, which move between data nodes as they are",
+                table.name
+            );
+            self.notice("NOTICE", "00000", message);
+            return answer(call, &table, hypertable, false);
         }
         if let Some(open) = self.transaction.as_mut().filter(|open| !open.overlay.created.contains(&table.id)) {
             open.push(&catalog.view, Command::ChangeDimensions(change));

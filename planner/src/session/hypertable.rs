@@ -3,7 +3,9 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, BooleanArray, Int32Array, RecordBatch, StringArray};
-use arrow::datatypes::Int64Type;
+use arrow::datatypes::DataType;
+use datafusion::scalar::ScalarValue;
+use futures::StreamExt;
 use meridian_client::cluster::{CatalogView, Sealed};
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
@@ -19,8 +21,7 @@ use super::transaction::meta_deadline;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::{Outcome, record_field};
-use crate::sql::hypertable::partition_count;
-use crate::sql::statement::{ChunkInterval, HypertableCall};
+use crate::sql::statement::{ChunkInterval, ComputedCall, HypertableCall};
 use crate::sql::syntax::parse_query_text;
 use crate::stream::{check, ready};
 
@@ -31,20 +32,29 @@ type Seals = Vec<(ChunkId, Epoch)>;
 const SEAL_TRIES_MAX: u32 = 5;
 
 impl Session {
-    /// Runs the query for the number of partitions, if the call has one.
-    async fn with_partitions(
+    /// Computes the arguments, runs the call with them, and picks the columns of its result.
+    pub(super) async fn computed_call(
         &mut self,
-        mut call: HypertableCall,
+        call: &ComputedCall,
+        parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<HypertableCall, SqlError> {
-        if let (Some(query), Some((_, partitions))) = (&call.partitions_query, call.space.first_mut()) {
+    ) -> Result<Outcome, SqlError> {
+        let ((positions, columns), mut values) = (call.columns()?, Vec::new());
+        if let Some(query) = &call.query {
             let query = parse_query_text(query)?;
-            let planned = Box::pin(self.plan_query(&query, &[], cancel)).await?;
-            let rows = self.all_rows(planned.plan, cancel).await?;
-            let count = rows.column(0).as_primitive::<Int64Type>().iter().flatten().next();
-            *partitions = count.map(partition_count).transpose()?;
+            let planned = Box::pin(self.plan_query(&query, parameters, cancel)).await?;
+            for column in self.all_rows(planned.plan, cancel).await?.columns() {
+                let texts = arrow::compute::cast(column, &DataType::Utf8)?;
+                values.push(texts.as_string::<i32>().iter().flatten().next().map(str::to_owned));
+            }
         }
-        Ok(call)
+        match Box::pin(self.run_statement(&call.with_values(values)?, &[], cancel)).await? {
+            Outcome::Rows { rows, tag, .. } => {
+                let rows = rows.map(move |batch| Ok(batch?.project(&positions)?)).boxed();
+                Ok(Outcome::Rows { schema: Arc::new(schema_of(&columns)), columns, rows, tag })
+            }
+            other => Ok(other),
+        }
     }
 
     pub(super) async fn create_hypertable(
@@ -53,7 +63,6 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(call.function)?;
-        let call = &self.with_partitions(call.clone(), cancel).await?;
         let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
         let table = catalog.target(&call.table)?;
@@ -68,13 +77,17 @@ impl Session {
         }
         let command = command_of(call, &table)?;
         let partitioned = partitioned(&table, &command, &catalog)?;
-        if self.has_rows(&table, &moment, cancel).await? {
-            return Err(not_empty(call, &table.name));
+        let has_rows = self.has_rows(&table, &moment, cancel).await?;
+        if has_rows && !call.migrate_data {
+            return Err(not_empty(&table.name));
         }
         let time = table.schema.columns.iter().find(|column| column.name == call.time_column);
         if time.is_some_and(|column| !column.not_null) {
             let message = format!("adding not-null constraint to column \"{}\"", call.time_column);
             self.notice("NOTICE", "00000", message);
+        }
+        if has_rows || call.migrate_data && !catalog.overlay.created.contains(&table.id) {
+            return answer(call, &table, Box::pin(self.migrate(call, &table, cancel)).await?, true);
         }
         if self.transaction.is_some() && !catalog.overlay.created.contains(&table.id) {
             self.keep(Command::CreateHypertable(command))?;
@@ -84,6 +97,22 @@ impl Session {
                 moment.view.tables().filter_map(|table| table.hypertable().map(|hypertable| hypertable.id)).max();
             return answer(call, &table, highest.unwrap_or(0) + 1, true);
         }
+        match self.partition(call, cancel).await? {
+            Reply::Hypertable { id, created, .. } => answer(call, &table, id, created),
+            _ => answer(call, &table, 0, false),
+        }
+    }
+
+    /// Gives an empty table its dimensions at once. Within a transaction, the table must be one of the workspace.
+    pub(super) async fn partition(
+        &mut self,
+        call: &HypertableCall,
+        cancel: &CancellationToken,
+    ) -> Result<Reply, SqlError> {
+        let catalog = self.describing_catalog(false).await?;
+        let table = catalog.target(&call.table)?;
+        catalog.check_table_owner(&table)?;
+        let command = command_of(call, &table)?;
         let sealed = |stored: &Table, sealed| {
             Command::CreateHypertable(CreateHypertable {
                 namespace: stored.namespace.clone(),
@@ -92,10 +121,7 @@ impl Session {
                 ..command.clone()
             })
         };
-        match self.propose_sealed(&table, sealed, || not_empty(call, &table.name), moment.version, cancel).await? {
-            Reply::Hypertable { id, created, .. } => answer(call, &table, id, created),
-            _ => answer(call, &table, 0, false),
-        }
+        self.propose_sealed(&table, sealed, || not_empty(&table.name), catalog.view.version(), cancel).await
     }
 
     /// Proposes new dimensions of a table, which drop its chunks. A row that is acknowledged after the check for rows
@@ -223,6 +249,7 @@ fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCat
         time_column: columns[0],
         chunk_interval_us: command.chunk_interval_us.unwrap_or(meridian_proto::catalog::CHUNK_INTERVAL_US_DEFAULT),
         past_intervals: vec![],
+        integer_now: None,
         space,
         compression: None,
     };
@@ -231,12 +258,9 @@ fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCat
     if referring(catalog, table.id).is_empty() { Ok(partitioned) } else { Err(foreign_to_hypertable(table)) }
 }
 
-fn not_empty(call: &HypertableCall, table: &str) -> SqlError {
-    let error = SqlError::unsupported(format!("table \"{table}\" is not empty"));
-    if call.migrate_data {
-        return error.with_detail("migrate_data is not supported.");
-    }
-    error.with_hint("Create the hypertable first, then INSERT ... SELECT the rows into it.")
+fn not_empty(table: &str) -> SqlError {
+    SqlError::unsupported(format!("table \"{table}\" is not empty"))
+        .with_hint("Add migrate_data => true to keep its rows.")
 }
 
 fn command_of(call: &HypertableCall, table: &Table) -> Result<CreateHypertable, SqlError> {

@@ -42,6 +42,7 @@ impl Session {
         let holder = catalog.object(&Name { schema: Some(object.namespace.clone()), name: object.name.clone() });
         if let Some(replaced) = holder.filter(|holder| create.replaces && matches!(holder.kind, ObjectKind::View(_))) {
             catalog.check_owner(replaced.oid, "view", &replaced.name)?;
+            check_plain_view(&replaced)?;
             check_no_cycle(&object, &catalog)?;
             check_replaceable(&replaced, &object)?;
             self.keep(Command::AlterObject(Object { oid: replaced.oid, ..object }))?;
@@ -132,7 +133,7 @@ impl Session {
             }
         }
         let types = found.into_iter().map(|column| column.sql_type).collect();
-        Ok(View { query: query.to_owned(), columns, types })
+        Ok(View { query: query.to_owned(), columns, types, continuous: None })
     }
 
     pub(super) async fn drop_tables(
@@ -175,6 +176,7 @@ impl Session {
                 self.lock_table(table.id, None, cancel).await?;
                 self.remove_constraint(table.id, &name.name, drop.cascade).await?;
             } else if let Some(object) = owned_object(&catalog, drop.kind, name)? {
+                check_plain_view(&object)?;
                 objects.push(object);
             } else {
                 self.skip_if(drop.if_exists, no_object(drop.kind, name))?;
@@ -255,6 +257,14 @@ fn check_replaceable(old: &Object, new: &Object) -> Result<(), SqlError> {
         None => return Ok(()),
     };
     Err(SqlError::new("42P16", message))
+}
+
+fn check_plain_view(object: &Object) -> Result<(), SqlError> {
+    if object.continuous().is_none() {
+        return Ok(());
+    }
+    Err(SqlError::new("42809", format!("\"{}\" is a continuous aggregate", object.name))
+        .with_hint("Use DROP MATERIALIZED VIEW."))
 }
 
 fn check_plain_index(table: &Table, index: &Constraint) -> Result<(), SqlError> {

@@ -77,6 +77,7 @@ impl Session {
         let mut overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay.clone());
         overlay.temporary = self.temporary.as_ref().map(Temporary::namespace);
         overlay.results.clone_from(&self.results);
+        overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view.clone());
         let path = self.settings().text("search_path").to_owned();
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
         let search_path =

@@ -1,6 +1,5 @@
 //! Dispatches a statement to the code that executes it, and describes its result in advance.
 
-use arrow::datatypes::DataType;
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
@@ -12,7 +11,9 @@ use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::system::EXTENSION;
 use crate::outcome::{Outcome, OutputColumn};
-use crate::sql::statement::{HypertableCall, SpaceCall, Statement};
+use crate::sql::calls::{REFRESH, REFRESH_POLICY, called_procedure};
+use crate::sql::continuous::ContinuousStatement;
+use crate::sql::statement::{ComputedCall, HypertableCall, SpaceCall, Statement};
 use crate::sql::syntax::parse_query_text;
 
 /// The types of a statement's parameters, and the columns of its result if it has one.
@@ -47,12 +48,20 @@ impl Session {
             }
             Statement::CreateHypertable(call) => self.create_hypertable(call, cancel).await,
             Statement::ChangeSpace(call) => self.change_space(call, cancel).await,
+            Statement::ComputedCall(call) => Box::pin(self.computed_call(call, parameters, cancel)).await,
+            Statement::Continuous(statement) => Box::pin(self.continuous(statement, cancel)).await,
             Statement::AlterTable(alter) => self.alter_table(alter, cancel).await,
             Statement::ChangeTable(change) => Box::pin(self.change_table(change, cancel)).await,
             Statement::CreateObject(create) => self.create_object(create, cancel).await,
             Statement::DropObjects(drop) => Box::pin(self.drop_objects(drop, cancel)).await,
             Statement::Role(role) => self.change_roles(role, cancel).await,
-            Statement::Call(query) => self.call(query, parameters, cancel).await,
+            Statement::Call(query) => match Box::pin(self.called_refresh(query, parameters, cancel)).await? {
+                Some(refresh) => {
+                    let refresh = Statement::Continuous(ContinuousStatement::Refresh(refresh).into());
+                    Box::pin(self.run_statement(&refresh, &[], cancel)).await
+                }
+                None => self.call(query, parameters, cancel).await,
+            },
             Statement::Code(code) => self.run_code(code, parameters).await,
             Statement::Begin { modes, start } => self.begin(*modes, *start),
             Statement::Commit { chain } => Box::pin(self.end(true, *chain)).await,
@@ -66,7 +75,7 @@ impl Session {
             Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
             Statement::SetConstraints { names, defers } => Box::pin(self.set_constraints(names, *defers, cancel)).await,
             Statement::LockTables { names } => self.lock_tables(names, cancel).await,
-            Statement::CreateExtension { name, if_not_exists } => self.create_extension(name, *if_not_exists),
+            Statement::CreateExtension { name } => self.create_extension(name),
             Statement::ImportSnapshot { id } => Box::pin(self.import_snapshot(id)).await,
             Statement::SetTransaction { modes, session } => {
                 self.set_modes(*modes, *session)?;
@@ -122,16 +131,12 @@ impl Session {
         Ok(Outcome::Done { tag: tag.to_owned() })
     }
 
-    /// Accepts CREATE EXTENSION only for the built-in extension, which always exists.
-    fn create_extension(&mut self, name: &str, if_not_exists: bool) -> Result<Outcome, SqlError> {
-        if name != EXTENSION {
+    /// Accepts CREATE EXTENSION for the built-in extensions. Scripts for a new database leave out IF NOT EXISTS.
+    fn create_extension(&mut self, name: &str) -> Result<Outcome, SqlError> {
+        if ![EXTENSION, "timescaledb_toolkit"].contains(&name) {
             return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
         }
-        let message = format!("extension \"{name}\" already exists");
-        if !if_not_exists {
-            return Err(SqlError::new("42710", message));
-        }
-        self.notice("NOTICE", "42710", format!("{message}, skipping"));
+        self.notice("NOTICE", "42710", format!("extension \"{name}\" already exists, skipping"));
         Ok(Outcome::Done { tag: "CREATE EXTENSION".to_owned() })
     }
 
@@ -164,7 +169,10 @@ impl Session {
                 (parameters, Some(columns))
             }
             Statement::CreateTableAs(create) => (self.describe_query(&create.query, known).await?.0, None),
-            Statement::Call(query) => (self.describe_query(query, known).await?.0, None),
+            Statement::Call(query) => {
+                let arguments = called_procedure(query, &[REFRESH, REFRESH_POLICY]).map(|(_, arguments)| arguments);
+                (self.describe_query(arguments.as_ref().unwrap_or(query), known).await?.0, None)
+            }
             Statement::Code(code) => {
                 self.describing(|session, catalog| session.describe_code(catalog, code, known)).await?
             }
@@ -193,6 +201,10 @@ impl Session {
             Statement::ShowAll => (plain, Some(show_all_columns())),
             Statement::CreateHypertable(call) => (plain, Some(call.columns())),
             Statement::ChangeSpace(call) => (plain, Some(call.columns())),
+            Statement::ComputedCall(call) => {
+                let query = parse_query_text(call.query.as_deref().unwrap_or("SELECT 1"))?;
+                (self.describe_query(&query, known).await?.0, Some(call.columns()?.1))
+            }
             Statement::Refused(error) => return Err(error.clone()),
             _ => (plain, None),
         })
@@ -200,39 +212,45 @@ impl Session {
 }
 
 impl HypertableCall {
-    /// The columns of the result, as TimescaleDB declares them.
     pub(super) fn columns(&self) -> Vec<OutputColumn> {
-        if !self.as_table {
-            // A record, as text.
-            return vec![text_column(self.function)];
-        }
-        let mut columns = vec![column("hypertable_id", SqlType::Int4)];
-        if !self.generalized {
-            columns.extend([text_column("schema_name"), text_column("table_name")]);
-        }
-        columns.push(column("created", SqlType::Bool));
-        debug_assert!(columns.iter().all(|column| column.sql_type.arrow() != DataType::Null));
-        columns
+        call_columns(self.function, self.as_table, self.generalized)
     }
 }
 
 impl SpaceCall {
-    /// The columns of the result, as TimescaleDB declares them.
     pub(super) fn columns(&self) -> Vec<OutputColumn> {
-        if self.added.is_none() {
-            let void = text_column(self.function);
-            return vec![OutputColumn { catalog_type: Some(CatalogType::Void), ..void }];
-        }
-        if !self.as_table {
-            return vec![text_column(self.function)];
-        }
-        let mut columns = vec![column("dimension_id", SqlType::Int4)];
-        if !self.generalized {
-            columns.extend(["schema_name", "table_name", "column_name"].map(text_column));
-        }
-        columns.push(column("created", SqlType::Bool));
-        columns
+        call_columns(self.function, self.as_table, self.generalized)
     }
+}
+
+impl ComputedCall {
+    /// The selected columns, after their positions among all.
+    pub(super) fn columns(&self) -> Result<(Vec<usize>, Vec<OutputColumn>), SqlError> {
+        let all = call_columns(self.function, self.as_table, self.generalized);
+        if self.selected.is_empty() {
+            return Ok(all.into_iter().enumerate().unzip());
+        }
+        let find = |name: &String| {
+            let found = all.iter().cloned().enumerate().find(|(_, column)| column.name == *name);
+            found.ok_or_else(|| SqlError::new("42703", format!("column \"{name}\" does not exist")))
+        };
+        self.selected.iter().map(find).collect()
+    }
+}
+
+/// The columns of a call's result, as TimescaleDB declares them.
+fn call_columns(function: &str, as_table: bool, generalized: bool) -> Vec<OutputColumn> {
+    let (id, names): (_, &[_]) = match function {
+        "set_number_partitions" => {
+            return vec![OutputColumn { catalog_type: Some(CatalogType::Void), ..text_column(function) }];
+        }
+        // A record, as text.
+        _ if !as_table => return vec![text_column(function)],
+        "add_dimension" => ("dimension_id", &["schema_name", "table_name", "column_name"]),
+        _ => ("hypertable_id", &["schema_name", "table_name"]),
+    };
+    let names = names.iter().filter(|_| !generalized).map(|name| text_column(name));
+    [column(id, SqlType::Int4)].into_iter().chain(names).chain([column("created", SqlType::Bool)]).collect()
 }
 
 /// Adds the parameter types of one part of a statement to the known ones. A part calls the parameters of other parts

@@ -44,6 +44,8 @@ pub(super) struct Open {
     pub snapshot: Option<(Ts, CatalogVersion)>,
     /// Catalog of the previous statement in REPEATABLE READ.
     pub last_view: Option<Arc<CatalogView>>,
+    /// The catalog at that snapshot.
+    pub first_view: Option<Arc<CatalogView>>,
 
     pub ddl: Vec<Command>,
     /// Changes by functions of the last statement.
@@ -338,6 +340,9 @@ impl Session {
                 return Err(Refusal::Conflict(format!("chunks of table \"{table}\" were dropped")).into());
             }
             open.snapshot = keeps.then_some((snapshot, version));
+            if keeps {
+                open.first_view.get_or_insert_with(|| Arc::clone(&view));
+            }
             command = open.next_command();
             self.note_snapshot();
         }
@@ -391,9 +396,7 @@ impl Open {
     /// Makes the changes by functions a part of the DDL, in the order of the statements.
     pub(super) fn settle(&mut self) {
         for command in self.deferred.take() {
-            if !matches!(command, Command::ChangeDimensions(_)) {
-                self.overlay.jobs.push(command.clone());
-            }
+            self.overlay.jobs.push(command.clone());
             self.ddl.push(command);
         }
     }

@@ -37,6 +37,7 @@ impl Session {
             }
         }
         self.empty_tables(&tables, cancel).await?;
+        self.reset_aggregates(&tables, &catalog)?;
         for object in catalog.objects().iter().filter(|_| restarts) {
             if let ObjectKind::Sequence(sequence) = &object.kind
                 && sequence.owner.is_some_and(|(owner, _)| tables.iter().any(|table| table.id == owner))
@@ -69,7 +70,8 @@ impl Session {
         cascade: bool,
         catalog: &StatementCatalog,
     ) -> Result<Vec<Arc<Table>>, SqlError> {
-        let mut tables = names.iter().map(|name| catalog.target(name)).collect::<Result<Vec<_>, _>>()?;
+        let stored = |name| catalog.storage(name).map_or_else(|| catalog.target(name), Ok);
+        let mut tables = names.iter().map(stored).collect::<Result<Vec<_>, _>>()?;
         let mut next = 0;
         while let Some(table) = tables.get(next).cloned() {
             next += 1;

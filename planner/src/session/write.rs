@@ -266,7 +266,12 @@ pub(super) fn learn(known: &mut Vec<Option<SqlType>>, number: usize, sql_type: &
 }
 
 /// Converts a query's columns to the types of the table's columns.
-fn assigned(plan: LogicalPlan, table: &Table, given: &[usize], format: &Arc<Format>) -> Result<LogicalPlan, SqlError> {
+pub(super) fn assigned(
+    plan: LogicalPlan,
+    table: &Table,
+    given: &[usize],
+    format: &Arc<Format>,
+) -> Result<LogicalPlan, SqlError> {
     let literals = literals(&plan, given.len());
     let schema = Arc::clone(plan.schema());
     let mut exprs = Vec::with_capacity(given.len());

@@ -79,7 +79,7 @@ pub(super) fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
     if sign.is_empty() { cursor.identifier() } else { Err(cursor.error()) }
 }
 
-fn compression_options(definitions: Vec<Definition>, resets: bool) -> Result<CompressionOptions, SqlError> {
+pub(super) fn compression_options(definitions: Vec<Definition>, resets: bool) -> Result<CompressionOptions, SqlError> {
     let ours = |definition: &Definition| definition.namespace.as_deref() == Some(NAMESPACE);
     let other = definitions.iter().find(|definition| !ours(definition));
     if let Some(Definition { namespace: Some(namespace), .. }) = other {

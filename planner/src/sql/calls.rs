@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
 
+use super::change::numbered_items;
 use super::hypertable::{argument_expr, argument_name};
 use super::names::HIDDEN;
 use crate::error::SqlError;
@@ -41,6 +42,10 @@ pub(super) struct Callable {
     parameters: &'static [(&'static str, Otherwise)],
 }
 
+/// Procedures that write rows, and so are run by the session instead of a plan.
+pub(crate) const REFRESH: &str = "refresh_continuous_aggregate";
+pub(crate) const REFRESH_POLICY: &str = "policy_refresh_continuous_aggregate";
+
 const OF_HYPERTABLE: &[(&str, Otherwise)] = &[("hypertable", Otherwise::Refuse)];
 
 /// Parameters of the procedures that jobs call.
@@ -59,7 +64,7 @@ const fn policy(relation: &'static str, age: &'static str, created: &'static str
     ]
 }
 
-const CALLABLES: [Callable; 28] = [
+const CALLABLES: &[Callable] = &[
     Callable {
         name: "show_chunks",
         shape: Shape::SetOfScalars,
@@ -187,6 +192,62 @@ const CALLABLES: [Callable; 28] = [
     Callable { name: "run_job", shape: Shape::Procedure, parameters: &[("job_id", Otherwise::Refuse)] },
     Callable { name: "policy_retention", shape: Shape::Procedure, parameters: OF_PROCEDURE },
     Callable { name: "policy_compression", shape: Shape::Procedure, parameters: OF_PROCEDURE },
+    Callable { name: REFRESH_POLICY, shape: Shape::Procedure, parameters: OF_PROCEDURE },
+    Callable { name: "policy_reorder", shape: Shape::Procedure, parameters: OF_PROCEDURE },
+    Callable {
+        name: REFRESH,
+        shape: Shape::Procedure,
+        parameters: &[
+            ("continuous_aggregate", Otherwise::Refuse),
+            ("window_start", Otherwise::Refuse),
+            ("window_end", Otherwise::Refuse),
+            ("force", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "add_continuous_aggregate_policy",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("continuous_aggregate", Otherwise::Refuse),
+            ("start_offset", Otherwise::Refuse),
+            ("end_offset", Otherwise::Refuse),
+            ("schedule_interval", Otherwise::Refuse),
+            ("if_not_exists", Otherwise::Null),
+            ("initial_start", Otherwise::Null),
+            ("timezone", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "remove_continuous_aggregate_policy",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("continuous_aggregate", Otherwise::Refuse),
+            ("if_not_exists", Otherwise::Null),
+            ("if_exists", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "add_reorder_policy",
+        shape: Shape::Scalar,
+        parameters: &[
+            ("hypertable", Otherwise::Refuse),
+            ("index_name", Otherwise::Refuse),
+            ("if_not_exists", Otherwise::Null),
+            ("initial_start", Otherwise::Null),
+            ("timezone", Otherwise::Null),
+        ],
+    },
+    Callable {
+        name: "remove_reorder_policy",
+        shape: Shape::Scalar,
+        parameters: &[("hypertable", Otherwise::Refuse), ("if_exists", Otherwise::Null)],
+    },
+    Callable {
+        name: "reorder_chunk",
+        shape: Shape::Scalar,
+        parameters: &[("chunk", Otherwise::Refuse), ("index", Otherwise::Null), ("verbose", Otherwise::Null)],
+    },
+    Callable { name: "hypertable_index_size", shape: Shape::Scalar, parameters: &[("index_name", Otherwise::Refuse)] },
     Callable { name: "chunk_compression_stats", shape: Shape::Table, parameters: OF_HYPERTABLE },
     Callable { name: "hypertable_compression_stats", shape: Shape::Table, parameters: OF_HYPERTABLE },
     Callable { name: "hypertable_detailed_size", shape: Shape::Table, parameters: OF_HYPERTABLE },
@@ -325,6 +386,16 @@ pub(super) fn procedure_call(query: &ast::Query) -> Option<Result<ast::Query, Sq
         return None;
     };
     Some(checked_call(query, function))
+}
+
+/// The procedure of a checked CALL if it is one of `names`, and the query for its arguments.
+pub(crate) fn called_procedure(call: &ast::Query, names: &[&'static str]) -> Option<(&'static str, ast::Query)> {
+    let mut query = call.clone();
+    let SetExpr::Select(select) = query.body.as_mut() else { return None };
+    let SelectItem::UnnamedExpr(Expr::Function(function)) = select.projection.pop()? else { return None };
+    let (called, FunctionArguments::List(list)) = (function_name(&function.name)?, &function.args) else { return None };
+    select.projection = numbered_items(list.args.iter().filter_map(argument_expr));
+    names.iter().find(|name| hidden_name(name) == called).map(|name| (*name, query))
 }
 
 fn checked_call(query: &ast::Query, function: &Function) -> Result<ast::Query, SqlError> {

@@ -73,7 +73,7 @@ fn on_commit(cursor: &mut Cursor, table: &Name) -> Result<OnCommit, SqlError> {
     found.map(|(_, action)| action).ok_or_else(|| cursor.error())
 }
 
-fn column_names(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
+pub(super) fn column_names(cursor: &mut Cursor) -> Result<Vec<String>, SqlError> {
     let mut names = Vec::new();
     while !cursor.is_end() {
         if !names.is_empty() {
@@ -113,7 +113,7 @@ fn like(cursor: &mut Cursor) -> Result<Option<Like>, SqlError> {
 }
 
 /// Removes WITH [NO] DATA from the end. Also returns whether the new table gets rows.
-fn without_data(tokens: &[TokenWithSpan]) -> (&[TokenWithSpan], bool) {
+pub(super) fn without_data(tokens: &[TokenWithSpan]) -> (&[TokenWithSpan], bool) {
     let ends = |words: &[&str]| {
         let tail = tokens.len().checked_sub(words.len()).map(|start| &tokens[start..]);
         let is_word = |(token, word): (&TokenWithSpan, &&str)| matches!(&token.token, Token::Word(found) if found.value.eq_ignore_ascii_case(word));

@@ -72,6 +72,7 @@ fn add_label(cursor: &mut Cursor) -> Result<ObjectChange, SqlError> {
 pub(super) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(1);
     cursor.expect_word("on")?;
+    let _ = cursor.is_word_at(1, "view") && cursor.eat_word("materialized");
     let on = match cursor.identifier()?.as_str() {
         "table" => Commented::Table(qualified(cursor)?),
         "column" => {
@@ -97,7 +98,7 @@ pub(super) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     Ok(Statement::Comment { on, text })
 }
 
-fn qualified(cursor: &mut Cursor) -> Result<Name, SqlError> {
+pub(super) fn qualified(cursor: &mut Cursor) -> Result<Name, SqlError> {
     cursor.qualified().map(|(schema, name)| Name { schema, name })
 }
 

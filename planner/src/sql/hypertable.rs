@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 use meridian_pgtypes::parse_interval;
 use meridian_proto::time::US_PER_DAY;
 
-use super::statement::{ChunkInterval, HypertableCall, Name, SpaceCall, Statement};
+use super::statement::{ChunkInterval, ComputedCall, HypertableCall, Name, SpaceCall, Statement};
 use crate::error::SqlError;
 
 const CLASSIC: [&str; 17] = [
@@ -40,32 +40,91 @@ const GENERALIZED: [&str; 5] = ["relation", "dimension", "create_default_indexes
 
 /// The hypertable call that a query consists of; `None` for any other query.
 pub(super) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError>> {
-    let (function, as_table) = sole_function(query)?;
-    let name = function.name.0.last()?.as_ident()?.value.to_ascii_lowercase();
-    let name = match name.as_str() {
+    let (function, selected) = sole_function(query)?;
+    let name = match plain_name(&function)?.as_str() {
         "create_hypertable" => "create_hypertable",
         "create_distributed_hypertable" => "create_distributed_hypertable",
-        "add_dimension" | "set_number_partitions" => {
-            let FunctionArguments::List(list) = &function.args else { return None };
-            let adds = name == "add_dimension";
-            return Some(parse_space_call(adds, as_table, &list.args).map(|call| Statement::ChangeSpace(call.into())));
-        }
+        "add_dimension" => "add_dimension",
+        "set_number_partitions" => "set_number_partitions",
         _ => return None,
     };
-    let FunctionArguments::List(list) = &function.args else { return None };
-    Some(parse_call(name, as_table, &list.args).map(|call| Statement::CreateHypertable(call.into())))
+    let FunctionArguments::List(list) = function.args else { return None };
+    let mut computed = Vec::new();
+    visit_computed(&mut list.args.clone(), &mut |expr| {
+        computed.push(format!("({expr})::text AS a{}", computed.len()));
+    });
+    let call = ComputedCall {
+        function: name,
+        as_table: selected.is_some(),
+        generalized: is_generalized(&list.args),
+        selected: selected.unwrap_or_default(),
+        arguments: list.args,
+        query: (!computed.is_empty()).then(|| format!("SELECT {}", computed.join(", "))),
+    };
+    let is_plain = call.query.is_none() && call.selected.is_empty();
+    Some(if is_plain { call.with_values(Vec::new()) } else { Ok(Statement::ComputedCall(call.into())) })
 }
 
-/// The function of `SELECT f(...)`, `SELECT (f(...)).*` or `SELECT * FROM f(...)`, and whether its result is a table.
-fn sole_function(query: &ast::Query) -> Option<(Function, bool)> {
+impl ComputedCall {
+    /// The call with the results of its query as constant arguments.
+    pub(crate) fn with_values(&self, values: Vec<Option<String>>) -> Result<Statement, SqlError> {
+        let (mut args, mut values) = (self.arguments.clone(), values.into_iter());
+        visit_computed(&mut args, &mut |expr| {
+            *expr = Expr::value(match values.next().flatten() {
+                Some(number) if number.parse::<i64>().is_ok() => Value::Number(number, false),
+                Some(text) => Value::SingleQuotedString(text),
+                None => Value::Null,
+            });
+        });
+        Ok(if self.function.ends_with("hypertable") {
+            Statement::CreateHypertable(parse_call(self.function, self.as_table, &args)?.into())
+        } else {
+            Statement::ChangeSpace(parse_space_call(self.function == "add_dimension", self.as_table, &args)?.into())
+        })
+    }
+}
+
+/// Visits the arguments that are no constants, also within `by_range` and `by_hash`.
+fn visit_computed(args: &mut [FunctionArg], visit: &mut dyn FnMut(&mut Expr)) {
+    for arg in args {
+        let (FunctionArg::Named { arg, .. } | FunctionArg::ExprNamed { arg, .. } | FunctionArg::Unnamed(arg)) = arg;
+        let expr = match arg {
+            FunctionArgExpr::Expr(Expr::BinaryOp { op: ast::BinaryOperator::Assignment, right, .. }) => right.as_mut(),
+            FunctionArgExpr::Expr(expr) => expr,
+            _ => continue,
+        };
+        if is_dimension(Some(expr)) {
+            if let Expr::Function(Function { args: FunctionArguments::List(list), .. }) = expr {
+                visit_computed(&mut list.args, visit);
+            }
+        } else if evaluate(expr).is_err() {
+            visit(expr);
+        }
+    }
+}
+
+fn plain_name(function: &Function) -> Option<String> {
+    Some(function.name.0.last()?.as_ident()?.value.to_ascii_lowercase())
+}
+
+/// The names in a select list that has only columns; none for `*`.
+fn selected_columns(items: &[SelectItem]) -> Option<Vec<String>> {
+    let name = |item: &SelectItem| match item {
+        SelectItem::UnnamedExpr(Expr::Identifier(name)) => Some(name.value.to_ascii_lowercase()),
+        _ => None,
+    };
+    if matches!(items, [SelectItem::Wildcard(_)]) { Some(Vec::new()) } else { items.iter().map(name).collect() }
+}
+
+/// The function of `SELECT f(...)`, or that of `SELECT ... FROM f(...)` with the selected columns.
+fn sole_function(query: &ast::Query) -> Option<(Function, Option<Vec<String>>)> {
     let SetExpr::Select(select) = query.body.as_ref() else { return None };
-    let [item] = select.projection.as_slice() else { return None };
-    match (item, select.from.as_slice()) {
-        (SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }, []) => match expr {
-            Expr::Function(function) => Some((function.clone(), false)),
+    match (select.projection.as_slice(), select.from.as_slice()) {
+        ([SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }], []) => match expr {
+            Expr::Function(function) => Some((function.clone(), None)),
             _ => None,
         },
-        (SelectItem::Wildcard(_), [from]) if from.joins.is_empty() => match &from.relation {
+        (items, [from]) if from.joins.is_empty() => match &from.relation {
             TableFactor::Table { name, args: Some(args), .. } => {
                 let list =
                     ast::FunctionArgumentList { duplicate_treatment: None, args: args.args.clone(), clauses: vec![] };
@@ -79,7 +138,7 @@ fn sole_function(query: &ast::Query) -> Option<(Function, bool)> {
                     over: None,
                     within_group: vec![],
                 };
-                Some((function, true))
+                Some((function, Some(selected_columns(items)?)))
             }
             _ => None,
         },
@@ -107,21 +166,7 @@ fn is_generalized(args: &[FunctionArg]) -> bool {
 fn parse_call(function: &'static str, as_table: bool, args: &[FunctionArg]) -> Result<HypertableCall, SqlError> {
     let generalized = is_generalized(args);
     let names: &[&'static str] = if generalized { &GENERALIZED } else { &CLASSIC };
-    let computed = |arg: &FunctionArg| {
-        let is_partitions = !generalized && argument_name(arg).as_deref() == Some("number_partitions");
-        argument_expr(arg)
-            .filter(|expr| is_partitions && evaluate(expr).is_err())
-            .map(|expr| format!("SELECT ({expr})::bigint"))
-    };
-    // One partition stands in until the session has run the query.
-    let one = FunctionArg::Named {
-        name: ast::Ident::new("number_partitions"),
-        arg: FunctionArgExpr::Expr(Expr::value(Value::Number("1".to_owned(), false))),
-        operator: ast::FunctionArgOperator::RightArrow,
-    };
-    let constants: Vec<_> = args.iter().map(|arg| if computed(arg).is_some() { &one } else { arg }).cloned().collect();
-    let call = Arguments::read(function, names, &constants)?.finish(as_table, generalized)?;
-    Ok(HypertableCall { partitions_query: args.iter().find_map(computed), ..call })
+    Arguments::read(function, names, args)?.finish(as_table, generalized)
 }
 
 fn parse_space_call(adds: bool, as_table: bool, args: &[FunctionArg]) -> Result<SpaceCall, SqlError> {
@@ -228,7 +273,7 @@ fn assignment(expr: &Expr) -> Option<(&Expr, &Expr)> {
 
 fn is_dimension(expr: Option<&Expr>) -> bool {
     let Some(Expr::Function(function)) = expr else { return false };
-    let name = function.name.to_string().to_ascii_lowercase();
+    let name = plain_name(function).unwrap_or_default();
     name == "by_range" || name == "by_hash"
 }
 
@@ -245,7 +290,6 @@ impl Arguments {
     fn finish(mut self, as_table: bool, generalized: bool) -> Result<HypertableCall, SqlError> {
         let relation = self.text("relation")?.ok_or_else(|| SqlError::new("22023", "relation cannot be NULL"))?;
         let mut call = HypertableCall {
-            partitions_query: None,
             function: self.function,
             as_table,
             generalized,
@@ -364,7 +408,7 @@ impl Arguments {
     }
 }
 
-pub(crate) fn partition_count(count: i64) -> Result<u32, SqlError> {
+fn partition_count(count: i64) -> Result<u32, SqlError> {
     match u32::try_from(count) {
         Ok(count @ 1..=32767) => Ok(count),
         _ => Err(SqlError::new("22023", "invalid number of partitions: must be between 1 and 32767")),
@@ -432,7 +476,7 @@ fn constant(value: &Value) -> Option<Argument> {
 
 /// Reads `by_range('time', INTERVAL '1 day')` or `by_hash('device', 4)`.
 fn dimension(function: &Function) -> Result<Option<Argument>, SqlError> {
-    let name = function.name.to_string().to_ascii_lowercase();
+    let name = plain_name(function).unwrap_or_default();
     let names: [&str; 2] = match name.as_str() {
         "by_range" => ["column_name", "partition_interval"],
         "by_hash" => ["column_name", "number_partitions"],

@@ -68,6 +68,7 @@ use super::numerics::narrow_value;
 use super::operators::{Operators, Types};
 use super::optimizer::optimizer_rules;
 use super::recursion::RecursiveTerms;
+use super::rewrite::summaries::prefer_accessors;
 use super::rewrite::{rewrite_expression, rewrite_query};
 use super::semantics::Semantics;
 use super::set_function::{SetCall, SetFunction};
@@ -94,7 +95,7 @@ pub(crate) trait Relations: Send + Sync {
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>>;
 
-    fn view(&self, schema: Option<&str>, name: &str) -> Option<View>;
+    fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError>;
 
     /// A function about tables or chunks.
     fn function(&self, name: &str, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>>;
@@ -375,7 +376,15 @@ impl<'a> Planning<'a> {
                 set_apart(&mut query);
                 Ok(self.rewritten_query(query, types).map_err(|_| error)?)
             }
-            planned => Ok(planned?),
+            Err(error) => match SqlError::from(error) {
+                error if error.sqlstate == "42883" && error.message.contains("(bytea)") => {
+                    let mut query = settled.as_ref().unwrap_or(query).clone();
+                    prefer_accessors(&mut query);
+                    self.rewritten_query(rewrite_query(&query)?, types).map_err(|_| error)
+                }
+                error => Err(error),
+            },
+            Ok(plan) => Ok(plan),
         }
     }
 
@@ -697,7 +706,7 @@ impl Name {
 impl ContextProvider for Planning<'_> {
     fn get_table_source(&self, name: TableReference) -> Result<Arc<dyn TableSource>> {
         self.relations.may_read(name.schema(), name.table()).map_err(external)?;
-        if let Some(view) = self.relations.view(name.schema(), name.table()) {
+        if let Some(view) = self.relations.view(name.schema(), name.table()).map_err(external)? {
             return self.view_source(&view, &name).map_err(external);
         }
         let provider = self.relations.find(name.schema(), name.table());

@@ -14,6 +14,7 @@ mod rows;
 mod sets;
 mod shifts;
 mod sorted_names;
+pub(super) mod summaries;
 mod table_oid;
 mod values;
 mod volatile;
@@ -117,6 +118,7 @@ impl VisitorMut for Rewriter {
         }
         flow(defined::in_from(table))?;
         calls::unnest_qualified(table);
+        flow(summaries::points_in_from(table))?;
         calls::series_of_columns(table);
         flow(
             rewrite_table_function(table)
@@ -437,7 +439,7 @@ fn rewrite_function(function: &mut Function) -> Result<(), SqlError> {
     {
         return Err(SqlError::new("22016", "argument of nth_value must be greater than zero"));
     }
-    if let Some(name) = calls::reader_of_statistics(&name, function) {
+    if let Some(name) = summaries::accessor_of(function) {
         function.name = ObjectName::from(vec![Ident::new(hidden(name))]);
         return Ok(());
     }

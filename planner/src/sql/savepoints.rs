@@ -87,7 +87,7 @@ pub(super) fn lock(cursor: &mut Cursor) -> Result<Statement, SqlError> {
 /// `CREATE EXTENSION [IF NOT EXISTS] name [WITH] [SCHEMA s] [VERSION v] [CASCADE]`
 pub(super) fn create_extension(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     cursor.skip(2);
-    let if_not_exists = cursor.eat_words(&["if", "not", "exists"]);
+    let _ = cursor.eat_words(&["if", "not", "exists"]);
     let name = cursor.identifier()?;
     let _ = cursor.eat_word("with");
     while !cursor.is_end() {
@@ -101,7 +101,7 @@ pub(super) fn create_extension(cursor: &mut Cursor) -> Result<Statement, SqlErro
             return Err(cursor.error());
         }
     }
-    Ok(Statement::CreateExtension { name, if_not_exists })
+    Ok(Statement::CreateExtension { name })
 }
 
 #[cfg(test)]
@@ -126,7 +126,7 @@ mod tests {
     #[test]
     fn extensions_are_named() {
         let sql = "CREATE EXTENSION IF NOT EXISTS timescaledb WITH SCHEMA public VERSION '2.9' CASCADE";
-        let Statement::CreateExtension { name, if_not_exists } = parse(sql).unwrap().remove(0) else { panic!() };
-        assert_eq!((name.as_str(), if_not_exists), ("timescaledb", true));
+        let Statement::CreateExtension { name } = parse(sql).unwrap().remove(0) else { panic!() };
+        assert_eq!(name, "timescaledb");
     }
 }

@@ -33,6 +33,7 @@ impl Planning<'_> {
             relation: None,
             older_than: None,
             newer_than: None,
+            is_by_creation: false,
             is_verbose: false,
             values: vec![],
             environment: Arc::clone(self.environment()),
@@ -46,32 +47,37 @@ impl Planning<'_> {
             }
             let relation = args.next().map(|arg| self.relation_name(function, arg)).transpose()?;
             call.relation = relation.flatten();
-            if let Some(relation) = &call.relation
-                && matches!(function, SetFunction::ShowChunks | SetFunction::DropChunks)
-            {
-                let time = self.relations().time_type(relation)?;
-                let mut bound = || args.next().map(|arg| self.time_bound(arg, &time)).transpose().map(Option::flatten);
-                (call.older_than, call.newer_than) = (bound()?, bound()?);
-                if function == SetFunction::DropChunks
-                    && let Some(verbose) = args.next()
-                {
-                    let verbose = self.constant(verbose)?.cast_to(&DataType::Boolean)?;
-                    call.is_verbose = verbose == ScalarValue::Boolean(Some(true));
-                }
-                for created in args {
-                    if !self.constant(created)?.is_null() {
-                        let name = function.name();
-                        let message = format!("created_before and created_after of {name} are not supported");
-                        return Err(SqlError::unsupported(message).with_hint("Use older_than and newer_than."));
-                    }
-                }
-                if call.older_than.zip(call.newer_than).is_some_and(|(older, newer)| older <= newer) {
-                    return Err(SqlError::new("22023", "invalid time range")
-                        .with_hint("The start of the time range must be before the end."));
-                }
+            if matches!(function, SetFunction::ShowChunks | SetFunction::DropChunks) {
+                self.read_bounds(&mut call, args.collect())?;
             }
         }
         self.relations().rows_of(call)
+    }
+
+    /// Evaluates the arguments that choose chunks.
+    fn read_bounds(&self, call: &mut SetCall, args: Vec<Expr>) -> Result<(), SqlError> {
+        let (Some(relation), [older, newer, verbose @ .., before, after]) = (&call.relation, args.as_slice()) else {
+            return Ok(());
+        };
+        let bounds = |end: &Expr, start: &Expr, time: &SqlType| {
+            Ok::<_, SqlError>((self.time_bound(end.clone(), time)?, self.time_bound(start.clone(), time)?))
+        };
+        let of_rows = bounds(older, newer, &self.relations().time_type(relation)?)?;
+        let of_creation = bounds(before, after, &SqlType::Timestamptz)?;
+        call.is_by_creation = of_creation != (None, None);
+        if call.is_by_creation && of_rows != (None, None) {
+            let message = "cannot specify older_than or newer_than together with created_before or created_after";
+            return Err(SqlError::new("22023", message));
+        }
+        (call.older_than, call.newer_than) = if call.is_by_creation { of_creation } else { of_rows };
+        if let [verbose] = verbose {
+            call.is_verbose = self.constant(verbose.clone())?.cast_to(&DataType::Boolean)? == ScalarValue::from(true);
+        }
+        if call.older_than.zip(call.newer_than).is_some_and(|(older, newer)| older <= newer) {
+            return Err(SqlError::new("22023", "invalid time range")
+                .with_hint("The start of the time range must be before the end."));
+        }
+        Ok(())
     }
 
     /// Replaces the parameters in an argument by their values. `None` if they have no values yet.
@@ -105,7 +111,7 @@ impl Planning<'_> {
 
     /// Evaluates `older_than` or `newer_than` in units of the time column. An interval is subtracted from the current
     /// time.
-    fn time_bound(&self, arg: Expr, time: &SqlType) -> Result<Option<TimeUs>, SqlError> {
+    pub(crate) fn time_bound(&self, arg: Expr, time: &SqlType) -> Result<Option<TimeUs>, SqlError> {
         let environment = self.environment();
         let integer = |data_type: &DataType| data_type.is_integer();
         let given = arg.get_type(&DFSchema::empty())?;

@@ -52,6 +52,8 @@ pub(crate) struct SetCall {
     pub relation: Option<String>,
     pub older_than: Option<TimeUs>,
     pub newer_than: Option<TimeUs>,
+    /// Whether the bounds are for the times at which chunks were created.
+    pub is_by_creation: bool,
     /// Whether `drop_chunks` names the chunks in messages.
     pub is_verbose: bool,
     /// All arguments of a function that does not begin with a table.

@@ -14,6 +14,7 @@ use meridian_proto::{ColumnId, SqlType};
 use super::change::Change;
 use super::code::statement::CodeStatement;
 use super::constraints::ConstraintSpec;
+use super::continuous::ContinuousStatement;
 use super::cut::Cut;
 use super::insert_values::Values;
 use super::locking::LockingQuery;
@@ -56,6 +57,8 @@ pub enum Statement {
     },
     CreateHypertable(Arc<HypertableCall>),
     ChangeSpace(Arc<SpaceCall>),
+    ComputedCall(Arc<ComputedCall>),
+    Continuous(Arc<ContinuousStatement>),
     /// `SET (timescaledb.compress ...)`.
     AlterTable(Arc<AlterTable>),
     /// Every other ALTER TABLE, and CREATE INDEX.
@@ -137,7 +140,6 @@ pub enum Statement {
     },
     CreateExtension {
         name: String,
-        if_not_exists: bool,
     },
     Declare(Arc<Declare>),
     Fetch {
@@ -463,13 +465,24 @@ pub struct HypertableCall {
     pub time_column: String,
     /// Columns for partitioning by hash, each with its number of partitions if that was given.
     pub space: Vec<(String, Option<u32>)>,
-    /// Query for the number of partitions, if the argument is no constant. Telegraf counts the data nodes there.
-    pub partitions_query: Option<String>,
     pub interval: Option<ChunkInterval>,
     pub replication_factor: Option<i64>,
     pub data_nodes: Vec<String>,
     pub if_not_exists: bool,
     pub migrate_data: bool,
+}
+
+/// A [`HypertableCall`] or a [`SpaceCall`] with computed arguments, or with a choice of result columns.
+#[derive(Clone, Debug)]
+pub struct ComputedCall {
+    pub function: &'static str,
+    pub as_table: bool,
+    pub generalized: bool,
+    /// Result columns; empty for all.
+    pub selected: Vec<String>,
+    pub arguments: Vec<ast::FunctionArg>,
+    /// Query for the computed arguments, as texts.
+    pub query: Option<String>,
 }
 
 /// A call of `add_dimension` or `set_number_partitions`.

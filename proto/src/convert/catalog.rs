@@ -88,6 +88,7 @@ impl From<Hypertable> for wire::Hypertable {
             time_column: hypertable.time_column.0.into(),
             chunk_interval_us: hypertable.chunk_interval_us,
             past_intervals: into_all(hypertable.past_intervals),
+            integer_now: hypertable.integer_now,
             space: into_all(hypertable.space),
             compression: hypertable.compression.map(Into::into),
         }
@@ -106,6 +107,7 @@ impl TryFrom<wire::Hypertable> for Hypertable {
             time_column: ColumnId(narrow(wire.time_column, "column id")?),
             chunk_interval_us: wire.chunk_interval_us,
             past_intervals: convert_all(wire.past_intervals)?,
+            integer_now: wire.integer_now,
             space: convert_all(wire.space)?,
             compression: wire.compression.map(TryInto::try_into).transpose()?,
         })
@@ -273,6 +275,7 @@ impl From<Chunk> for wire::Chunk {
         Self {
             id: chunk.id.0,
             oid: chunk.oid,
+            created: chunk.created.map(|time| time.0),
             table: chunk.table.0,
             slot: chunk.slot.0,
             start: chunk.range.start.0,
@@ -300,6 +303,7 @@ impl TryFrom<wire::Chunk> for Chunk {
         Ok(Self {
             id: ChunkId(wire.id),
             oid: wire.oid,
+            created: wire.created.map(TimeUs),
             table: TableId(wire.table),
             slot: Slot(wire.slot),
             range: TimeRange { start: TimeUs(wire.start), end: TimeUs(wire.end) },
@@ -620,6 +624,7 @@ mod tests {
             time_column: ColumnId(1),
             chunk_interval_us: 5,
             past_intervals: vec![PastInterval { before: TimeUs(-3), chunk_interval_us: 4 }],
+            integer_now: Some("public.tick".into()),
             space: vec![SpaceDimension { column: ColumnId(2), cells: 16 }],
             compression: Some(Compression {
                 segment_by: vec![ColumnId(2)],
@@ -642,6 +647,7 @@ mod tests {
         let chunk = Chunk {
             id: ChunkId(u64::MAX),
             oid: 16_400,
+            created: Some(TimeUs(5)),
             table: TableId(16_390),
             slot: Slot(15),
             range: TimeRange { start: TimeUs(i64::MIN), end: TimeUs(-7) },

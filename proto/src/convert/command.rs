@@ -217,9 +217,11 @@ impl From<Command> for wire::Command {
             Command::CreateHypertable(create) => Wire::CreateHypertable(create.into()),
             Command::SetCompression(set) => Wire::SetCompression(set.into()),
             Command::ChangeDimensions(change) => Wire::ChangeDimensions(change.into()),
-            Command::AllocateChunks { cells, takes_turns } => {
-                Wire::AllocateChunks(wire::AllocateChunks { cells: into_all(cells), takes_turns })
-            }
+            Command::AllocateChunks { cells, takes_turns, at } => Wire::AllocateChunks(wire::AllocateChunks {
+                cells: into_all(cells),
+                takes_turns,
+                at: at.map(|at| at.0),
+            }),
             Command::JoinNode(join) => Wire::JoinNode(join.into()),
             Command::StartNode { start, address, sql_address, shards, log_end } => Wire::StartNode(wire::StartNode {
                 node: start.node.0,
@@ -239,6 +241,9 @@ impl From<Command> for wire::Command {
             Command::SetSetting { name, value } => Wire::SetSetting(wire::SetSetting { name, value }),
             Command::ReopenChunk { chunk, epoch } => {
                 Wire::ReopenChunk(wire::ReopenChunk { chunk: chunk.0, epoch: epoch.0 })
+            }
+            Command::SetProgress { view, progress } => {
+                Wire::SetProgress(wire::SetProgress { view, progress: Some(progress.into()) })
             }
             Command::DropChunks { table, chunks } => {
                 let chunks = chunks.into_iter().map(u64::from).collect();
@@ -301,9 +306,11 @@ impl TryFrom<wire::Command> for Command {
             Wire::CreateHypertable(create) => Self::CreateHypertable(create.try_into()?),
             Wire::SetCompression(set) => Self::SetCompression(set.try_into()?),
             Wire::ChangeDimensions(change) => Self::ChangeDimensions(change.try_into()?),
-            Wire::AllocateChunks(allocate) => {
-                Self::AllocateChunks { cells: convert_all(allocate.cells)?, takes_turns: allocate.takes_turns }
-            }
+            Wire::AllocateChunks(allocate) => Self::AllocateChunks {
+                cells: convert_all(allocate.cells)?,
+                takes_turns: allocate.takes_turns,
+                at: allocate.at.map(TimeUs),
+            },
             Wire::JoinNode(join) => Self::JoinNode(join.try_into()?),
             Wire::Placement(command) => Self::Placement(command.try_into()?),
             Wire::StartNode(start) => Self::StartNode {
@@ -322,6 +329,10 @@ impl TryFrom<wire::Command> for Command {
             Wire::RemoveNode(remove) => Self::RemoveNode { node: NodeId(remove.node) },
             Wire::SetSetting(set) => Self::SetSetting { name: set.name, value: set.value },
             Wire::ReopenChunk(reopen) => Self::ReopenChunk { chunk: ChunkId(reopen.chunk), epoch: Epoch(reopen.epoch) },
+            Wire::SetProgress(set) => Self::SetProgress {
+                view: set.view,
+                progress: required(set.progress, "progress of an aggregate")?.into(),
+            },
             Wire::DropChunks(drop) => {
                 Self::DropChunks { table: TableId(drop.table), chunks: drop.chunks.into_iter().map(ChunkId).collect() }
             }
@@ -484,6 +495,7 @@ mod tests {
             Command::AllocateChunks {
                 cells: vec![Cell { table: TableId(1), slot: Slot(2), start: TimeUs(-3) }],
                 takes_turns: true,
+                at: None,
             },
             Command::JoinNode(join),
             Command::StartNode {

@@ -193,6 +193,7 @@ impl From<ChangeDimensions> for wire::ChangeDimensions {
             table: change.table,
             change: Some(match change.change {
                 DimensionChange::ChunkInterval(us) => Change::ChunkIntervalUs(us),
+                DimensionChange::IntegerNow(name) => Change::IntegerNow(name),
                 DimensionChange::Space(space) => {
                     Change::Space(wire::SpaceSpecs { dimensions: space.into_iter().map(spec).collect() })
                 }
@@ -212,6 +213,7 @@ impl TryFrom<wire::ChangeDimensions> for ChangeDimensions {
             table: wire.table,
             change: match required(wire.change, "change of dimensions")? {
                 Change::ChunkIntervalUs(us) => DimensionChange::ChunkInterval(us),
+                Change::IntegerNow(name) => DimensionChange::IntegerNow(name),
                 Change::Space(space) => {
                     let specs = space.dimensions.into_iter().map(|spec| (spec.column, spec.cells));
                     DimensionChange::Space(specs.collect())

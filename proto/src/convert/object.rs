@@ -45,7 +45,7 @@ impl TryFrom<wire::Object> for Object {
 impl From<View> for wire::View {
     fn from(view: View) -> Self {
         let types = view.types.iter().map(SqlType::stored_name).collect();
-        Self { query: view.query, columns: view.columns, types }
+        Self { query: view.query, columns: view.columns, types, continuous: view.continuous.map(|of| (*of).into()) }
     }
 }
 
@@ -61,7 +61,8 @@ impl TryFrom<wire::View> for View {
         if types.len() != wire.columns.len() {
             return error("a view's columns and their types are not as many");
         }
-        Ok(Self { query: wire.query, columns: wire.columns, types })
+        let continuous = wire.continuous.map(TryInto::try_into).transpose()?.map(Box::new);
+        Ok(Self { query: wire.query, columns: wire.columns, types, continuous })
     }
 }
 

@@ -98,7 +98,7 @@ async fn literals_take_the_types_of_what_they_meet() {
         ("SELECT 1 UNION ALL SELECT 'x'", "22P02"),
         ("SELECT 1 UNION ALL SELECT 'x'::text", "42804"),
         ("SELECT coalesce(ts, 'x') FROM t", "22007"),
-        ("SELECT mean(NULL)", "42883"),
+        ("SELECT mean(1)", "42883"),
     ] {
         assert_eq!(sql.fail(query).await.0, state, "{query}");
     }

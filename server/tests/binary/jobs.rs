@@ -151,7 +151,7 @@ async fn hash_dimensions_change_while_the_table_is_empty() {
     assert_eq!(sql.rows(partitions).await, ["device|3", "site|2"]);
     sql.run("INSERT INTO m SELECT '2024-05-01Z', 'd' || n, 's' || n FROM generate_series(1, 100) n").await;
     assert_eq!(sql.one("SELECT count(*), count(DISTINCT device) FROM m").await, "100|100");
-    assert_eq!(sql.fail("SELECT set_number_partitions('m', 5, 'device')").await.0, "0A000");
+    sql.run("SELECT set_number_partitions('m', 5, 'device')").await;
     node.assert_no_panic();
 }
 

@@ -56,7 +56,7 @@ pub enum DecompressOutcome {
 pub struct ChunkSizes {
     /// Rows in segments and in memory, including those of undecided transactions.
     pub rows: u64,
-    /// Bytes of all segments on disk.
+    /// Bytes of all segments on disk, and of the rows in memory.
     pub bytes: u64,
     pub segments: u64,
     /// Rows and bytes of the compressed segments.
@@ -271,6 +271,7 @@ impl<D: Disk> ChunkState<D> {
         let in_memory = self.memtable.rows() + self.frozen.as_ref().map_or(0, |frozen| frozen.rows());
         let mut sizes = ChunkSizes {
             rows: in_memory,
+            bytes: (self.memtable.bytes() + self.frozen.as_ref().map_or(0, |frozen| frozen.bytes())) as u64,
             segments: self.segments.len() as u64,
             bytes_before_compression: self.files.compression.as_ref().map(|compression| compression.bytes_before),
             is_compressed: self.files.compression.is_some(),

@@ -1,13 +1,18 @@
-//! Functions about the chunks that a hypertable will get: their width, and the tablespaces that do not exist here.
+//! Functions about a hypertable's time dimension, and those about tablespaces and indexes, which have no effect here.
 
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
+use meridian_proto::catalog::Table;
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
 use meridian_proto::time::US_PER_DAY;
 
 use super::{Answer, Call, nothing};
 use crate::error::SqlError;
+use crate::exec::catalog::StatementCatalog;
+use crate::exec::continuous::time_column;
+use crate::exec::relation::Relation;
 use crate::schedule::length_us;
+use crate::sql::statement::Name;
 
 /// `set_chunk_time_interval(hypertable, interval, dimension_name)`
 pub(super) async fn set_chunk_interval(mut call: Call) -> Answer {
@@ -60,38 +65,86 @@ fn interval_us(interval: &ScalarValue, time: &SqlType) -> Result<i64, SqlError> 
     Ok(width)
 }
 
-/// `set_integer_now_func(hypertable, function, replace_if_exists)`. The function would have to be a user's own.
+impl StatementCatalog {
+    /// The function that tells a table's current integer time, with the changes of the open transaction.
+    pub(in crate::exec) fn integer_now_of(&self, table: &Table) -> Option<String> {
+        let set = self.overlay.jobs.iter().rev().find_map(|command| match command {
+            Command::ChangeDimensions(ChangeDimensions {
+                namespace,
+                table: name,
+                change: DimensionChange::IntegerNow(function),
+                ..
+            }) if *namespace == table.namespace && *name == table.name => Some(function),
+            _ => None,
+        });
+        set.or(table.hypertable()?.integer_now.as_ref()).cloned()
+    }
+}
+
+/// `set_integer_now_func(hypertable, function, replace_if_exists)`
 pub(super) async fn set_integer_now(mut call: Call) -> Answer {
-    let relation = call.text()?.unwrap_or_default();
-    let (table, hypertable) = call.hypertable(&relation)?;
-    let time = table.schema.column(hypertable.time_column).map(|column| &column.sql_type);
-    if !matches!(time, Some(SqlType::Int2 | SqlType::Int4 | SqlType::Int8)) {
+    call.environment.check_may_write(call.name)?;
+    let (Some(relation), Some(function), replaces) = (call.text()?, call.text()?, call.flag()?) else {
+        return Ok(ScalarValue::Utf8(None));
+    };
+    let (table, _) = call.hypertable(&relation)?;
+    let time = &time_column(&table)?.sql_type;
+    if !time.arrow().is_integer() {
         return Err(SqlError::new("22023", "custom time function not supported")
             .with_hint("A custom time function can only be set for hypertables that have integer time dimensions."));
     }
-    Err(SqlError::unsupported("set_integer_now_func is not supported, since functions cannot be created")
-        .with_hint("Call drop_chunks and compress_chunk with a number."))
+    if replaces != Some(true) && call.catalog.integer_now_of(&table).is_some() {
+        return Err(SqlError::new(
+            "42710",
+            format!("custom time function already set for hypertable \"{}\"", table.name),
+        ));
+    }
+    let change = DimensionChange::IntegerNow(call.catalog.integer_now_function(&function, time)?);
+    let change =
+        ChangeDimensions { namespace: table.namespace.clone(), table: table.name.clone(), change, sealed: vec![] };
+    call.catalog.change(Command::ChangeDimensions(change)).await?;
+    Ok(nothing())
+}
+
+/// `reorder_chunk(chunk, index, verbose)`
+pub(super) async fn reorder_chunk(mut call: Call) -> Answer {
+    let relation = call.text()?.map(|name| call.catalog.relation(&name)).transpose()?;
+    let Some(Relation::Chunk(table, _)) = relation else {
+        return Err(SqlError::new("22023", "must provide a valid chunk to cluster"));
+    };
+    call.catalog.check_table_owner(&table)?;
+    call.environment.tell("NOTICE", "reorder_chunk has nothing to do: segments are always sorted".to_owned(), None);
+    Ok(nothing())
+}
+
+/// `hypertable_index_size(index)`. Indexes have no files of their own.
+pub(super) async fn index_size(mut call: Call) -> Answer {
+    let Some(name) = call.text()?.as_deref().map(Name::parse).transpose()? else { return Ok(ScalarValue::Int64(None)) };
+    let is_searched = |table: &Table| call.catalog.namespaces(&name).any(|namespace| namespace == table.namespace);
+    let mut tables = call.catalog.tables().into_iter().filter(|table| is_searched(table));
+    let table = tables.find(|table| table.constraints.iter().any(|index| index.name == name.name));
+    Ok(ScalarValue::Int64(table.ok_or_else(|| name.not_found())?.hypertable().map(|_| 0)))
 }
 
 /// `attach_tablespace(tablespace, hypertable, if_not_attached)`
-pub(super) async fn attach_tablespace(mut call: Call) -> Answer {
-    let (_, relation) = (call.text()?, call.text()?.unwrap_or_default());
-    call.hypertable(&relation)?;
-    Err(SqlError::unsupported("cannot attach tablespace to distributed hypertable"))
+pub(super) async fn attach_tablespace(call: Call) -> Answer {
+    ignore_tablespace(call).map(|()| nothing())
 }
 
 /// `detach_tablespace(tablespace, hypertable, if_attached)`
-pub(super) async fn detach_tablespace(mut call: Call) -> Answer {
-    let (tablespace, relation, if_attached) = (call.text()?, call.text()?, call.flag()?);
-    let Some(tablespace) = tablespace else { return Err(SqlError::new("22023", "invalid tablespace name")) };
-    let Some(relation) = relation else { return Ok(ScalarValue::Int32(Some(0))) };
-    let (table, _) = call.hypertable(&relation)?;
-    let message = format!("tablespace \"{tablespace}\" is not attached to hypertable \"{}\"", table.name);
-    if if_attached != Some(true) {
-        return Err(SqlError::new("TS150", message));
-    }
-    call.environment.tell("NOTICE", format!("{message}, skipping"), None);
-    Ok(ScalarValue::Int32(Some(0)))
+pub(super) async fn detach_tablespace(call: Call) -> Answer {
+    ignore_tablespace(call).map(|()| ScalarValue::Int32(Some(0)))
+}
+
+fn ignore_tablespace(mut call: Call) -> Result<(), SqlError> {
+    call.text()?.ok_or_else(|| SqlError::new("22023", "invalid tablespace name"))?;
+    call.text()?.map(|relation| call.hypertable(&relation)).transpose()?;
+    call.environment.tell(
+        "NOTICE",
+        format!("{} has nothing to do: data nodes place their files themselves", call.name),
+        None,
+    );
+    Ok(())
 }
 
 /// `detach_tablespaces(hypertable)`

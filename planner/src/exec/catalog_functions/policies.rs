@@ -1,26 +1,31 @@
-//! Policies: jobs that drop or compress the old chunks of a hypertable. A policy's procedure can also be called by
-//! itself. Messages and defaults are TimescaleDB's (`tsl/src/bgw_policy`).
+//! Policies: jobs that drop or compress old chunks, or refresh a continuous aggregate. A policy's procedure can also be
+//! called by itself. Messages and defaults are TimescaleDB's (`tsl/src/bgw_policy`).
 
 use std::sync::Arc;
 
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
+use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::{CatalogView, Maintenance};
-use meridian_pgtypes::{Format, parse_interval};
-use meridian_proto::catalog::{Chunk, Hypertable, Table};
+use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::job::{Job, JobHistory, Schedule, no_time};
 use meridian_proto::time::US_PER_DAY;
-use meridian_proto::{JobId, SqlType, TimeUs};
-use serde_json::{Map, Value};
+use meridian_proto::{JobId, SqlType, TimeRange, TimeUs};
+use serde_json::{Map, Value, json};
 
+use super::ages::{Age, configured};
 use super::{Answer, Call, nothing};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::schedule::{length_us, plus};
+use crate::exec::continuous::time_column;
+use crate::schedule::length_us;
+use crate::sql::calls::REFRESH_POLICY;
+use crate::sql::continuous::Refresh;
 use crate::sql::environment::Environment;
 
-const HYPERTABLE_ID: &str = "hypertable_id";
+/// Chunks that a policy compresses concurrently. Consecutive chunks are mostly on different shards.
+const CHUNKS_AT_ONCE: usize = 8;
 /// Key of the number of chunks that one run of a compression policy handles.
 const CHUNKS_MAX: &str = "maxchunks_to_compress";
 const US_PER_HOUR: i64 = 3_600_000_000;
@@ -29,6 +34,9 @@ const US_PER_HOUR: i64 = 3_600_000_000;
 pub(crate) enum Policy {
     Retention,
     Compression,
+    Refresh,
+    /// Has nothing to do, since segments are always sorted.
+    Reorder,
 }
 
 impl Policy {
@@ -36,13 +44,17 @@ impl Policy {
     pub(super) fn of_procedure(name: &str) -> Option<Self> {
         let name = name.strip_prefix("_timescaledb_functions.").unwrap_or(name);
         let name = name.strip_prefix("_timescaledb_internal.").unwrap_or(name);
-        [Self::Retention, Self::Compression].into_iter().find(|policy| policy.procedure() == name)
+        [Self::Retention, Self::Compression, Self::Refresh, Self::Reorder]
+            .into_iter()
+            .find(|policy| policy.procedure() == name)
     }
 
     pub(super) fn procedure(self) -> &'static str {
         match self {
             Self::Retention => "policy_retention",
             Self::Compression => "policy_compression",
+            Self::Refresh => REFRESH_POLICY,
+            Self::Reorder => "policy_reorder",
         }
     }
 
@@ -50,23 +62,30 @@ impl Policy {
         match self {
             Self::Retention => "retention",
             Self::Compression => "compression",
+            Self::Refresh => "continuous aggregate",
+            Self::Reorder => "reorder",
         }
     }
 
-    /// Parameter and configuration key of the age from which on chunks are concerned.
-    fn age_key(self) -> &'static str {
-        match self {
-            Self::Retention => "drop_after",
-            Self::Compression => "compress_after",
+    /// Parameters and configuration keys of the age of old chunks: by their rows, and by their creation.
+    fn age_keys(self) -> [&'static str; 2] {
+        if self == Self::Retention {
+            ["drop_after", "drop_created_before"]
+        } else {
+            ["compress_after", "compress_created_before"]
         }
     }
 
-    fn schedule(self, hypertable: &Hypertable) -> Schedule {
+    fn schedule(self, table: &Table) -> Schedule {
         let hours = |hours: i64| IntervalMonthDayNano { nanoseconds: hours * US_PER_HOUR * 1000, ..no_time() };
         let minutes = |minutes: i64| IntervalMonthDayNano { nanoseconds: minutes * 60_000_000_000, ..no_time() };
-        let half_us = (hypertable.chunk_interval_us / 2).clamp(1, 12 * US_PER_HOUR);
+        let half_us = table.hypertable().map_or(0, |of| of.chunk_interval_us / 2).clamp(1, 12 * US_PER_HOUR);
         let (interval, runtime_max, retry_period) = match self {
             Self::Retention => (IntervalMonthDayNano { days: 1, ..no_time() }, minutes(5), minutes(5)),
+            Self::Refresh | Self::Reorder => (IntervalMonthDayNano { days: 4, ..no_time() }, no_time(), minutes(5)),
+            Self::Compression if is_integer(table) => {
+                (IntervalMonthDayNano { days: 1, ..no_time() }, no_time(), hours(1))
+            }
             Self::Compression => {
                 (IntervalMonthDayNano { nanoseconds: half_us * 1000, ..no_time() }, no_time(), hours(1))
             }
@@ -103,46 +122,66 @@ pub(super) async fn add(policy: Policy, mut call: Call) -> Answer {
     let age = call.any();
     let if_not_exists = call.flag()?.unwrap_or(false);
     let (interval, initial_start, time_zone) = (call.interval()?, call.time()?, call.time_zone()?);
-    let created = call.interval()?;
-    let (key, word) = (policy.age_key(), policy.word());
-    let created_key = if policy == Policy::Retention { "drop_created_before" } else { "compress_created_before" };
+    let (created, [age_key, created_key]) = (call.interval()?, policy.age_keys());
     if age.is_null() == created.is_none() {
-        return Err(SqlError::new("22023", format!("need to specify one of \"{key}\" or \"{created_key}\"")));
+        return Err(SqlError::new("22023", format!("need to specify one of \"{age_key}\" or \"{created_key}\"")));
     }
-    if created.is_some() {
-        return Err(SqlError::unsupported(format!("{created_key} is not supported")).with_hint(format!("Use {key}.")));
-    }
-    let (table, hypertable) = call.hypertable(&relation)?;
-    if policy == Policy::Compression && hypertable.compression.is_none() {
-        return Err(SqlError::unsupported(format!("compression not enabled on hypertable \"{}\"", table.name))
-            .with_hint("Enable compression before adding a compression policy."));
-    }
+    let (table, _) = call.hypertable(&relation)?;
+    let config = match created {
+        Some(_) => json!({ created_key: configured(&ScalarValue::IntervalMonthDayNano(created), false)? }),
+        None => json!({ age_key: configured(&age, is_integer(&table))? }),
+    };
+    let default = policy.schedule(&table);
+    let schedule = Schedule { interval: interval.unwrap_or(default.interval), initial_start, time_zone, ..default };
+    install(&call, Task::try_new(policy, table, &config, &call.catalog)?, schedule, if_not_exists).await
+}
+
+/// `add_continuous_aggregate_policy`
+pub(super) async fn add_refresh(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
+    let table = call.catalog.owned_aggregate(&relation)?.materialization;
+    let (start, end) = (configured(&call.any(), is_integer(&table))?, configured(&call.any(), is_integer(&table))?);
+    let interval = call.interval()?.ok_or_else(|| SqlError::new("22023", "schedule interval cannot be NULL"))?;
+    let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
+    let schedule =
+        Schedule { interval, retry_period: interval, initial_start, time_zone, ..Policy::Refresh.schedule(&table) };
+    let config = json!({ "start_offset": start, "end_offset": end });
+    install(&call, Task::try_new(Policy::Refresh, table, &config, &call.catalog)?, schedule, if_not_exists).await
+}
+
+/// `add_reorder_policy`
+pub(super) async fn add_reorder(mut call: Call) -> Answer {
+    call.environment.check_may_write(call.name)?;
+    let (Some(relation), Some(index)) = (call.text()?, call.text()?) else { return Ok(ScalarValue::Int32(None)) };
+    let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
+    let (table, _) = call.hypertable(&relation)?;
+    let schedule = Schedule { initial_start, time_zone, ..Policy::Reorder.schedule(&table) };
+    let task = Task::try_new(Policy::Reorder, table, &json!({ "index_name": index }), &call.catalog)?;
+    call.environment.tell("NOTICE", "a reorder policy has nothing to do: segments are always sorted".to_owned(), None);
+    install(&call, task, schedule, if_not_exists).await
+}
+
+/// Creates the job of a policy. Returns its id, or -1 if the table keeps the policy that it has.
+async fn install(call: &Call, task: Task, schedule: Schedule, if_not_exists: bool) -> Answer {
+    let Task { policy, table, config, .. } = task;
     let is_same = |job: &Arc<Job>| job.table == table.id && job.procedure == policy.procedure();
-    let existing = call.catalog.jobs().into_iter().find(is_same);
-    let age = age_of(policy, &table, &hypertable, &age)?;
-    let config = Value::Object(Map::from_iter([(key.to_owned(), Value::String(age))])).to_string();
-    if let Some(existing) = existing {
-        let message = format!("{word} policy already exists for hypertable \"{}\"", table.name);
-        if !if_not_exists {
-            return Err(
-                SqlError::new("42710", message).with_hint("Set option \"if_not_exists\" to true to avoid error.")
-            );
-        }
-        if existing.config == config {
-            call.environment.tell("NOTICE", format!("{message}, skipping"), None);
-        } else {
-            let hint = "Remove the existing policy before adding a new one.";
-            call.environment.tell("WARNING", message, Some(hint));
-        }
-        return Ok(ScalarValue::Int32(Some(-1)));
+    let Some(existing) = call.catalog.jobs().into_iter().find(is_same) else {
+        let schedule = Schedule { is_fixed: schedule.initial_start.is_some(), ..schedule };
+        check_interval(schedule.interval, schedule.is_fixed)?;
+        let id = create(call, policy, &table, config, schedule, true).await?;
+        return Ok(ScalarValue::Int32(i32::try_from(id.0).ok()));
+    };
+    let message = format!("{} policy already exists for {}", policy.word(), subject(&table, &call.catalog));
+    if !if_not_exists {
+        return Err(SqlError::new("42710", message).with_hint("Set option \"if_not_exists\" to true to avoid error."));
     }
-    let default = policy.schedule(&hypertable);
-    let is_fixed = initial_start.is_some();
-    let interval = interval.unwrap_or(default.interval);
-    check_interval(interval, is_fixed)?;
-    let schedule = Schedule { interval, initial_start, is_fixed, time_zone, ..default };
-    let id = create(&call, policy, &table, config, schedule, true).await?;
-    Ok(ScalarValue::Int32(i32::try_from(id.0).ok()))
+    if existing.config == config {
+        call.environment.tell("NOTICE", format!("{message}, skipping"), None);
+    } else {
+        call.environment.tell("WARNING", message, Some("Remove the existing policy before adding a new one."));
+    }
+    Ok(ScalarValue::Int32(Some(-1)))
 }
 
 /// Creates a job, and returns its id.
@@ -172,36 +211,34 @@ pub(super) async fn create(
     Ok(id)
 }
 
-/// The age of chunks as the text of an interval.
-fn age_of(policy: Policy, table: &Table, hypertable: &Hypertable, age: &ScalarValue) -> Result<String, SqlError> {
-    let time = table.schema.column(hypertable.time_column).map(|column| &column.sql_type);
-    if matches!(time, Some(SqlType::Int2 | SqlType::Int4 | SqlType::Int8)) {
-        return Err(SqlError::new("22023", "integer_now function not set")
-            .with_hint("Policies need a time column of type timestamptz, timestamp or date."));
-    }
-    match age {
-        ScalarValue::IntervalMonthDayNano(Some(_)) => {
-            let text = meridian_pgtypes::to_text(&SqlType::Interval, &age.to_array()?, 0, &Format::default());
-            Ok(text.unwrap_or_default())
-        }
-        _ => Err(SqlError::new("22023", format!("invalid value for parameter {}", policy.age_key()))
-            .with_hint("Interval time duration is required for hypertable with timestamp-based time dimension.")),
-    }
+fn is_integer(table: &Table) -> bool {
+    time_column(table).is_ok_and(|time| time.sql_type.arrow().is_integer())
 }
 
-/// `remove_retention_policy` and `remove_compression_policy`
+/// A policy's table in messages.
+fn subject(table: &Table, catalog: &StatementCatalog) -> String {
+    let aggregate = catalog.aggregate_in(table.id);
+    aggregate.map_or_else(|| format!("hypertable \"{}\"", table.name), |of| format!("\"{}\"", of.object.name))
+}
+
+/// Configuration key of the hypertable's id.
+fn id_key(procedure: &str) -> &'static str {
+    if procedure == REFRESH_POLICY { "mat_hypertable_id" } else { "hypertable_id" }
+}
+
+/// `remove_retention_policy` and its kin. That of aggregates has two flags of the same meaning.
 pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
-    let (relation, if_exists) = (call.text()?, call.flag()?.unwrap_or(false));
+    let (relation, if_exists) = (call.text()?, call.flag()?.max(call.flag()?) == Some(true));
     let answer = |removed: bool| match policy {
-        Policy::Retention => nothing(),
+        Policy::Retention | Policy::Refresh | Policy::Reorder => nothing(),
         Policy::Compression => ScalarValue::Boolean(Some(removed)),
     };
     let Some(relation) = relation else { return Ok(answer(false)) };
     let (table, _) = call.hypertable(&relation)?;
     let is_it = |job: &Arc<Job>| job.table == table.id && job.procedure == policy.procedure();
     let Some(job) = call.catalog.jobs().into_iter().find(is_it) else {
-        let message = format!("{} policy not found for hypertable \"{}\"", policy.word(), table.name);
+        let message = format!("{} policy not found for {}", policy.word(), subject(&table, &call.catalog));
         if !if_exists {
             return Err(SqlError::new("42704", message));
         }
@@ -216,7 +253,7 @@ pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
 pub(super) fn full_config(job: &Job, table: Option<&Table>) -> String {
     let mut config: Map<String, Value> = serde_json::from_str(&job.config).unwrap_or_default();
     if let Some(hypertable) = table.and_then(Table::hypertable) {
-        config.insert(HYPERTABLE_ID.to_owned(), hypertable.id.into());
+        config.insert(id_key(&job.procedure).to_owned(), hypertable.id.into());
     }
     Value::Object(config).to_string()
 }
@@ -234,6 +271,8 @@ pub(super) fn application_name(job: &Job) -> String {
     let title = match Policy::of_procedure(&job.procedure) {
         Some(Policy::Retention) => "Retention Policy",
         Some(Policy::Compression) => "Compression Policy",
+        Some(Policy::Refresh) => "Refresh Continuous Aggregate Policy",
+        Some(Policy::Reorder) => "Reorder Policy",
         None => "User-Defined Action",
     };
     format!("{title} [{}]", job.id)
@@ -243,79 +282,142 @@ pub(super) fn application_name(job: &Job) -> String {
 pub(super) struct Task {
     policy: Policy,
     pub table: Arc<Table>,
-    age: IntervalMonthDayNano,
-    /// Chunks that one run compresses at most.
-    chunks_max: usize,
+    work: Work,
     /// The configuration as it is stored, without the hypertable's id.
     pub config: String,
 }
 
+enum Work {
+    /// Drops old chunks, or compresses at most `chunks_max` of them.
+    OldChunks {
+        age: Age,
+        is_by_creation: bool,
+        chunks_max: usize,
+    },
+    /// Refreshes a window. `None` is an open end.
+    Window {
+        start: Option<Age>,
+        end: Option<Age>,
+    },
+    Nothing,
+}
+
 impl Task {
     pub(super) fn read(policy: Policy, config: &str, catalog: &StatementCatalog) -> Result<Self, SqlError> {
-        let missing = |key: &str| SqlError::new("XX000", format!("could not find {key} in config for job"));
         let Ok(Value::Object(mut config)) = serde_json::from_str(config) else {
             return Err(SqlError::new("22023", "config must be a JSON object"));
         };
-        let id = config.remove(HYPERTABLE_ID).and_then(|id| id.as_u64()).ok_or_else(|| missing(HYPERTABLE_ID))?;
+        let key = id_key(policy.procedure());
+        let id = config.remove(key).and_then(|id| id.as_u64()).ok_or_else(|| missing(key))?;
         let is_it = |table: &Arc<Table>| table.hypertable().is_some_and(|hypertable| u64::from(hypertable.id) == id);
         let unknown = || SqlError::new("22023", format!("configuration hypertable id {id} not found"));
         let table = catalog.tables().into_iter().find(is_it).ok_or_else(unknown)?;
         catalog.check_table_owner(&table)?;
-        let key = policy.age_key();
-        let age = config.get(key).and_then(Value::as_str).ok_or_else(|| missing(key))?;
-        let age = parse_interval(age).map_err(|error| SqlError::new(error.sqlstate, error.message))?;
+        Self::try_new(policy, table, &Value::Object(config), catalog)
+    }
+
+    fn try_new(
+        policy: Policy,
+        table: Arc<Table>,
+        config: &Value,
+        catalog: &StatementCatalog,
+    ) -> Result<Self, SqlError> {
+        let work = match policy {
+            Policy::Compression if table.hypertable().is_none_or(|of| of.compression.is_none()) => {
+                return Err(SqlError::unsupported(format!("compression not enabled on {}", subject(&table, catalog)))
+                    .with_hint("Enable compression before adding a compression policy."));
+            }
+            Policy::Retention | Policy::Compression => Work::of_chunks(policy, &table, config, catalog)?,
+            Policy::Refresh => Work::of_window(&table, config, catalog)?,
+            Policy::Reorder => Work::Nothing,
+        };
+        Ok(Self { policy, table, work, config: config.to_string() })
+    }
+
+    pub(super) async fn run(&self, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Result<(), SqlError> {
+        let (age, is_by_creation, chunks_max) = match &self.work {
+            Work::OldChunks { age, is_by_creation, chunks_max } => (age, *is_by_creation, *chunks_max),
+            Work::Window { .. } => return Err(SqlError::unsupported("a refresh cannot run within a query")),
+            Work::Nothing => return Ok(()),
+        };
+        let (before, mut chunks) = (age.time(catalog, environment)?, catalog.chunks_of(&self.table));
+        let end = |chunk: &Chunk| if is_by_creation { chunk.created } else { Some(chunk.range.end) };
+        chunks.retain(|chunk| end(chunk).is_some_and(|end| end <= before));
+        if self.policy == Policy::Retention {
+            return catalog.drop_chunks(&self.table, &chunks).await.map(drop);
+        }
+        compress(&chunks, chunks_max, catalog).await
+    }
+}
+
+impl Work {
+    fn of_chunks(
+        policy: Policy,
+        table: &Arc<Table>,
+        config: &Value,
+        catalog: &StatementCatalog,
+    ) -> Result<Self, SqlError> {
+        let [age_key, created_key] = policy.age_keys();
+        let (age, is_by_creation) = match (config.get(age_key), config.get(created_key)) {
+            (Some(age), _) => (Age::read(age_key, age, table, catalog)?, false),
+            (None, Some(age)) => (Age::of_time(created_key, age, SqlType::Timestamptz)?, true),
+            (None, None) => return Err(missing(age_key)),
+        };
         let chunks_max = config.get(CHUNKS_MAX).and_then(Value::as_u64).filter(|max| *max > 0);
         let chunks_max = chunks_max.and_then(|max| usize::try_from(max).ok()).unwrap_or(usize::MAX);
-        Ok(Self { policy, table, age, chunks_max, config: Value::Object(config).to_string() })
+        Ok(Self::OldChunks { age, is_by_creation, chunks_max })
     }
 
-    pub(super) async fn run(&self, catalog: &StatementCatalog, environment: &Environment) -> Result<(), SqlError> {
-        let before = self.end_of_old(environment)?;
-        let chunks: Vec<_> =
-            catalog.chunks_of(&self.table).into_iter().filter(|chunk| chunk.range.end <= before).collect();
-        match self.policy {
-            Policy::Retention => catalog.drop_chunks(&self.table, &chunks).await.map(|_| ()),
-            Policy::Compression => self.compress(&chunks, catalog).await,
+    fn of_window(table: &Arc<Table>, config: &Value, catalog: &StatementCatalog) -> Result<Self, SqlError> {
+        let bucketing = catalog.owned_aggregate(&table.id.to_string())?.continuous.bucketing;
+        let offset = |key: &str| match config.get(key).ok_or_else(|| missing(key))? {
+            Value::Null => Ok(None),
+            age => Age::read(key, age, table, catalog).map(Some),
+        };
+        let (start, end) = (offset("start_offset")?, offset("end_offset")?);
+        let width = bucketing.width.saturating_mul(if bucketing.is_monthly { 30 * US_PER_DAY } else { 1 });
+        if start
+            .as_ref()
+            .zip(end.as_ref())
+            .is_some_and(|(start, end)| start.length().saturating_sub(end.length()) / 2 < width)
+        {
+            return Err(SqlError::new("22023", "policy refresh window too small")
+                .with_detail("The offsets must be two buckets apart."));
         }
+        Ok(Self::Window { start, end })
     }
+}
 
-    /// Compresses chunks one after the other, and those again that have new rows since.
-    async fn compress(&self, chunks: &[Arc<Chunk>], catalog: &StatementCatalog) -> Result<(), SqlError> {
-        if self.table.hypertable().is_none_or(|hypertable| hypertable.compression.is_none()) {
-            let message = format!("compression not enabled on hypertable \"{}\"", self.table.name);
-            return Err(SqlError::unsupported(message));
-        }
-        let mut compressed = 0;
-        for chunk in chunks {
-            if compressed >= self.chunks_max {
-                break;
-            }
-            let maintained = catalog.upkeep.maintain(chunk.id, Maintenance::Compress).await?;
-            let is_done = maintained.changed
-                || (maintained.was_compressed
-                    && catalog.upkeep.maintain(chunk.id, Maintenance::Recompress).await?.changed);
-            compressed += usize::from(is_done);
-        }
-        Ok(())
-    }
+fn missing(key: &str) -> SqlError {
+    SqlError::new("XX000", format!("could not find {key} in config for job"))
+}
 
-    /// The time before which chunks must end, in units of the time column.
-    fn end_of_old(&self, environment: &Environment) -> Result<TimeUs, SqlError> {
-        let out_of_range = || SqlError::new("22008", "timestamp out of range");
-        let IntervalMonthDayNano { months, days, nanoseconds } = self.age;
-        let parts = (months.checked_neg(), days.checked_neg(), nanoseconds.checked_neg());
-        let (Some(months), Some(days), Some(nanoseconds)) = parts else { return Err(out_of_range()) };
-        let back = IntervalMonthDayNano { months, days, nanoseconds };
-        let zone = &environment.format.time_zone;
-        let time = plus(TimeUs(environment.transaction_us), back, zone).ok_or_else(out_of_range)?;
-        let column = self.table.hypertable().and_then(|hypertable| self.table.schema.column(hypertable.time_column));
-        Ok(match column.map(|column| &column.sql_type) {
-            Some(SqlType::Timestamptz) => time,
-            Some(SqlType::Timestamp) => TimeUs(zone.to_local_us(time.0)),
-            Some(SqlType::Date) => TimeUs(zone.to_local_us(time.0).div_euclid(US_PER_DAY) * US_PER_DAY),
-            _ => return Err(SqlError::new("22023", "integer_now function not set")),
-        })
-    }
+/// Compresses the chunks that are not compressed, or have got rows since.
+async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementCatalog) -> Result<(), SqlError> {
+    let mut sizes = catalog.upkeep.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
+    sizes.retain(|_, of| !of.is_compressed || of.has_uncompressed_rows);
+    let rewrites = stream::iter(sizes).take(chunks_max).map(|(chunk, of)| {
+        catalog.upkeep.maintain(chunk, if of.is_compressed { Maintenance::Recompress } else { Maintenance::Compress })
+    });
+    Ok(rewrites.buffer_unordered(CHUNKS_AT_ONCE).boxed().try_collect::<Vec<_>>().await.map(drop)?)
+}
+
+/// The refresh that the refresh policy's procedure asks for.
+pub(crate) fn refresh_of_job(
+    values: Vec<ScalarValue>,
+    catalog: StatementCatalog,
+    environment: Arc<Environment>,
+) -> Result<Refresh, SqlError> {
+    let mut call = Call { name: REFRESH_POLICY, catalog, environment, values: values.into_iter() };
+    let (_, config) = (call.integer()?, call.json()?.unwrap_or_default());
+    let Task { table, work: Work::Window { start, end }, .. } = Task::read(Policy::Refresh, &config, &call.catalog)?
+    else {
+        return Err(missing("start_offset"));
+    };
+    let time = |age: Option<Age>, open| age.map_or(Ok(open), |age| age.time(&call.catalog, &call.environment));
+    let asked = TimeRange { start: time(start, TimeUs::NEG_INFINITY)?, end: time(end, TimeUs::INFINITY)? };
+    let aggregate = call.catalog.owned_aggregate(&table.id.to_string())?;
+    Ok(Refresh { view: aggregate.object.oid, window: aggregate.grid()?.inside(asked), is_forced: false })
 }
 
 /// `CALL policy_retention(job_id, config)`

@@ -71,8 +71,6 @@ fn what_has_no_chunks_to_show_is_refused_as_timescaledb_does() {
         "22007",
         "invalid input syntax for type timestamp with time zone: \"soon\"",
     );
-    let created = "created_before and created_after of show_chunks are not supported";
-    check("SELECT show_chunks('metrics', created_before => now())", "0A000", created);
 }
 
 #[test]

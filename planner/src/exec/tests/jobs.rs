@@ -73,8 +73,6 @@ fn what_is_no_policy_is_refused() {
     check("SELECT add_retention_policy('metrics', 5)", "22023", "invalid value for parameter drop_after");
     let one_of = "need to specify one of \"drop_after\" or \"drop_created_before\"";
     check("SELECT add_retention_policy('metrics')", "22023", one_of);
-    let created = "drop_created_before is not supported";
-    check("SELECT add_retention_policy('metrics', drop_created_before => INTERVAL '1 day')", "0A000", created);
     let months = "month intervals cannot have day or time component";
     let config = "'{\"hypertable_id\": 1, \"drop_after\": \"1 day\"}'";
     check(&format!("SELECT add_job('policy_retention', '1 month 1 day', {config})"), "0A000", months);
@@ -133,8 +131,6 @@ fn widths_of_chunks_are_in_units_of_the_time_column() {
     check("SELECT set_chunk_time_interval('metrics', 5, 'host')", "TS002", missing);
     let range = "invalid interval: must be between 1 and 9223372036854775807";
     check("SELECT set_partitioning_interval('metrics', 0)", "22023", range);
-    let tablespace = "cannot attach tablespace to distributed hypertable";
-    check("SELECT attach_tablespace('a', 'metrics')", "0A000", tablespace);
     assert_eq!(bench.texts("SELECT detach_tablespaces('metrics')"), ["0"]);
     assert_eq!(bench.texts("SELECT show_tablespaces('metrics')"), Vec::<String>::new());
 }

@@ -157,7 +157,7 @@ fn find(catalog: &StatementCatalog, table: &Table, name: &str) -> Option<u32> {
 }
 
 fn stored(oid: u32, trigger: Trigger, table: &Table) -> Object {
-    let name = format!("{} on table {}", trigger.name, table.id);
+    let name = trigger.object_name();
     Object { oid, namespace: table.namespace.clone(), name, kind: ObjectKind::Trigger(trigger) }
 }
 

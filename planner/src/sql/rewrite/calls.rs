@@ -8,8 +8,6 @@ use datafusion::sql::sqlparser::ast::{
     TableFunctionArgs, TableWithJoins, TimezoneInfo, Value, ValueWithSpan,
 };
 
-use meridian_hyperfunctions::summaries::{STATS_STDDEV, STATS_SUM, STATS_VARIANCE};
-
 use super::super::calls::Callable;
 use super::super::functions::series_list::SERIES_LIST;
 use super::{call, cast, number, unwrap_number, value};
@@ -141,21 +139,6 @@ fn typed(expr: Expr, data_type: DataType) -> Expr {
         }) => cast(expr, data_type),
         _ => expr,
     }
-}
-
-/// The function that `stddev(stats_agg(v))` calls. Other calls of that name are aggregates.
-pub(super) fn reader_of_statistics(name: &str, function: &Function) -> Option<&'static str> {
-    let FunctionArguments::List(list) = &function.args else { return None };
-    let Some(FunctionArg::Unnamed(FunctionArgExpr::Expr(Expr::Function(summary)))) = list.args.first() else {
-        return None;
-    };
-    let reader = match name {
-        "stddev" => STATS_STDDEV,
-        "sum" => STATS_SUM,
-        "variance" => STATS_VARIANCE,
-        _ => return None,
-    };
-    (function_name(&summary.name)? == "stats_agg").then_some(reader)
 }
 
 /// Rewrites `age(time)`, which counts from the beginning of the current day.

@@ -1,0 +1,60 @@
+//! Points in time. Summaries that depend on their order keep all points of a group, and sort them at the end.
+
+use prost::Message;
+
+pub(super) const US_PER_SECOND: f64 = 1e6;
+
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(super) struct Point {
+    #[prost(sfixed64, tag = "1")]
+    pub time: i64,
+    #[prost(double, tag = "2")]
+    pub value: f64,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Points {
+    #[prost(message, repeated, tag = "1")]
+    pub points: Vec<Point>,
+    /// Method of `time_weight`.
+    #[prost(bool, tag = "2")]
+    pub is_linear: bool,
+    /// Number of points that `lttb` keeps.
+    #[prost(uint64, tag = "3")]
+    pub resolution: u64,
+}
+
+impl Point {
+    pub(super) fn seconds_to(self, later: Self) -> f64 {
+        (i128::from(later.time) - i128::from(self.time)) as f64 / US_PER_SECOND
+    }
+}
+
+impl Points {
+    /// Sorts by time. Of several points at one time, the least is kept.
+    pub(super) fn sort(&mut self) {
+        self.points.sort_unstable_by(|a, b| a.time.cmp(&b.time).then(a.value.total_cmp(&b.value)));
+        self.points.dedup_by_key(|point| point.time);
+    }
+
+    /// Keeps both ends, and of each run of points between them the one that spans the largest triangle with its
+    /// neighbours (Steinarsson, "Downsampling Time Series for Visual Representation", 2013).
+    pub(super) fn downsampled(&self) -> Self {
+        let (all, wanted) = (&self.points, self.resolution as usize);
+        if all.len() <= wanted || wanted < 3 {
+            return self.clone();
+        }
+        let border = |run: usize| (1 + run * (all.len() - 2) / (wanted - 2)).min(all.len());
+        let mut points = vec![all[0]];
+        for run in 0..wanted - 2 {
+            let (kept, next) = (points[run], &all[border(run + 1)..border(run + 2)]);
+            // Sums stand for the mean of the next run, which scales all areas alike.
+            let across: f64 = next.iter().map(|point| kept.seconds_to(*point)).sum();
+            let up: f64 = next.iter().map(|point| point.value - kept.value).sum();
+            let area = |point: &Point| (kept.seconds_to(*point) * up - (point.value - kept.value) * across).abs();
+            points.extend(all[border(run)..border(run + 1)].iter().min_by(|a, b| area(b).total_cmp(&area(a))));
+        }
+        points.extend(all.last());
+        Self { points, ..Self::default() }
+    }
+}

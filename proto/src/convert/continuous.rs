@@ -1,0 +1,65 @@
+//! Continuous aggregates.
+
+use arrow::datatypes::IntervalMonthDayNano;
+
+use super::{ConvertError, error, required};
+use crate::continuous::{Bucketing, Continuous, Progress};
+use crate::ids::{TableId, Ts};
+use crate::time::{TimeRange, TimeUs};
+use crate::wire;
+
+impl From<Continuous> for wire::Continuous {
+    fn from(continuous: Continuous) -> Self {
+        let Bucketing { width, is_monthly, origin, offset, zone } = continuous.bucketing;
+        Self {
+            materialization: continuous.materialization.0,
+            source: continuous.source.0,
+            is_real_time: continuous.is_real_time,
+            progress: Some(continuous.progress.into()),
+            width,
+            is_monthly,
+            origin: origin.map(|origin| origin.0),
+            offset: offset.map(|by| wire::Interval { months: by.months, days: by.days, nanoseconds: by.nanoseconds }),
+            zone,
+        }
+    }
+}
+
+impl TryFrom<wire::Continuous> for Continuous {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Continuous) -> Result<Self, ConvertError> {
+        if wire.width <= 0 {
+            return error("bucket width is not positive");
+        }
+        Ok(Self {
+            materialization: TableId(wire.materialization),
+            source: TableId(wire.source),
+            is_real_time: wire.is_real_time,
+            progress: required(wire.progress, "progress of an aggregate")?.into(),
+            bucketing: Bucketing {
+                width: wire.width,
+                is_monthly: wire.is_monthly,
+                origin: wire.origin.map(TimeUs),
+                offset: wire.offset.map(|by| IntervalMonthDayNano::new(by.months, by.days, by.nanoseconds)),
+                zone: wire.zone,
+            },
+        })
+    }
+}
+
+impl From<Progress> for wire::RefreshProgress {
+    fn from(progress: Progress) -> Self {
+        let stale = progress.stale.ranges().map(|range| wire::StaleRange { start: range.start.0, end: range.end.0 });
+        let (snapshot, watermark) = (progress.snapshot.0, progress.watermark.0);
+        Self { revision: progress.revision, snapshot, watermark, stale: stale.collect() }
+    }
+}
+
+impl From<wire::RefreshProgress> for Progress {
+    fn from(wire: wire::RefreshProgress) -> Self {
+        let stale = wire.stale.iter().map(|range| TimeRange { start: TimeUs(range.start), end: TimeUs(range.end) });
+        let (snapshot, watermark) = (Ts(wire.snapshot), TimeUs(wire.watermark));
+        Self { revision: wire.revision, snapshot, watermark, stale: stale.collect() }
+    }
+}
