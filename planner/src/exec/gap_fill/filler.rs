@@ -85,7 +85,7 @@ impl Filler {
     fn batch(&mut self, steps: &[Step]) -> Result<RecordBatch> {
         let place = |row: usize| u32::try_from(row).ok();
         let rows: UInt32Array = steps.iter().map(|step| step.row.and_then(place)).collect();
-        let members: UInt32Array = steps.iter().map(|step| place(step.member)).collect();
+        let members = UInt32Array::from_iter_values(steps.iter().map(|step| step.member as u32));
         let mut columns = Vec::with_capacity(self.schema.fields().len());
         for index in 0..self.filling.columns {
             let column = self.rows.column(index);

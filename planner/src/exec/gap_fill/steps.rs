@@ -53,7 +53,20 @@ impl Steps {
     /// The next steps, at most `count`. Fewer are returned at the end of the rows. `has_ended` tells whether there are
     /// no further rows.
     pub(super) fn take(&mut self, count: usize, has_ended: bool) -> Vec<Step> {
-        std::iter::from_fn(|| self.next(has_ended)).take(count).collect()
+        let mut steps = Vec::with_capacity(count);
+        while steps.len() < count
+            && let Some(step) = self.next(has_ended)
+        {
+            steps.push(step);
+            // The gaps of a run differ only in their times.
+            let Some(buckets) = self.buckets.as_mut().filter(|_| step.row.is_none()) else { continue };
+            let until = step.next.map_or(i64::MAX, |row| self.times[row]);
+            while let Some(time) = buckets.current().filter(|time| *time < until && steps.len() < count) {
+                buckets.advance();
+                steps.push(Step { time, is_first: false, ..step });
+            }
+        }
+        steps
     }
 
     fn next(&mut self, has_ended: bool) -> Option<Step> {
