@@ -78,6 +78,15 @@ impl Aggregate {
         Ok(BucketGrid::try_new(&self.continuous.bucketing, &time_column(&self.materialization)?.sql_type)?)
     }
 
+    /// The view's options, by which a dump creates the aggregate over its restored table.
+    pub(super) fn options(&self) -> Vec<String> {
+        vec![
+            "timescaledb.continuous=true".to_owned(),
+            format!("timescaledb.materialized_only={}", !self.continuous.is_real_time),
+            format!("timescaledb.materialization={}", self.materialization.name),
+        ]
+    }
+
     /// The catalog in which the defining query is planned.
     pub(crate) fn owners_catalog(&self, catalog: &StatementCatalog) -> StatementCatalog {
         let of_owner = catalog.of_view(Some(&self.object.namespace), &self.object.name);

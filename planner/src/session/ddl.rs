@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::continuous::INTERNAL;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::Privileges;
@@ -42,6 +43,8 @@ impl StatementCatalog {
         let is_there = |namespace: &&String| *namespace == PUBLIC || self.schema(namespace).is_some();
         let namespace = match &name.schema {
             Some(schema) if schema == TEMPORARY => self.overlay.temporary.as_ref(),
+            // A dump has the tables of continuous aggregates there.
+            Some(schema) if schema == INTERNAL => Some(schema),
             Some(schema) => Some(schema).filter(is_there),
             None => self.search_path.iter().find(is_there),
         };

@@ -38,6 +38,8 @@ pub struct NewAggregate {
     /// Names of the first columns.
     pub columns: Vec<String>,
     pub query: Arc<ast::Query>,
+    /// Name of an existing table for the rows.
+    pub materialization: Option<String>,
     pub is_real_time: bool,
     pub has_rows: bool,
     pub if_not_exists: bool,
@@ -59,9 +61,16 @@ pub struct Refresh {
     pub is_forced: bool,
 }
 
+/// pg_dump writes an aggregate as CREATE VIEW, and quotes the names of its options.
+pub(super) fn is_about_aggregate(cursor: &Cursor) -> bool {
+    let is_mark = |of: &TokenWithSpan| matches!(&of.token, Token::Word(word) if word.value == "timescaledb.continuous");
+    cursor.is_word_at(1, "materialized") || cursor.is_word_at(1, "view") && cursor.rest().iter().any(is_mark)
+}
+
 /// Reads CREATE, ALTER, DROP or REFRESH MATERIALIZED VIEW. `verb` is the first word.
 pub(super) fn materialized_view(cursor: &mut Cursor, verb: &str) -> Result<Statement, SqlError> {
-    cursor.skip(2);
+    cursor.skip(1);
+    cursor.eat_word("materialized");
     cursor.expect_word("view")?;
     let statement = match verb {
         "create" => ContinuousStatement::Create(create(cursor)?),
@@ -86,6 +95,7 @@ fn create(cursor: &mut Cursor) -> Result<NewAggregate, SqlError> {
             .with_hint("Add WITH (timescaledb.continuous) to create a continuous aggregate."));
     }
     let is_real_time = take_flag(&mut options, "materialized_only")? == Some(false);
+    let materialization = take(&mut options, "materialization").and_then(|option| option.value);
     // Segments need no indexes, and only final values are stored.
     take_flag(&mut options, "create_group_indexes")?;
     take_flag(&mut options, "finalized")?;
@@ -99,7 +109,8 @@ fn create(cursor: &mut Cursor) -> Result<NewAggregate, SqlError> {
     }
     cursor.expect_word("as")?;
     let (tokens, has_rows) = without_data(cursor.rest());
-    Ok(NewAggregate { name, columns, query: parse_query(cursor.text, tokens)?, is_real_time, has_rows, if_not_exists })
+    let (query, has_rows) = (parse_query(cursor.text, tokens)?, has_rows && materialization.is_none());
+    Ok(NewAggregate { name, columns, query, materialization, is_real_time, has_rows, if_not_exists })
 }
 
 fn alter(cursor: &mut Cursor) -> Result<ContinuousStatement, SqlError> {
@@ -150,7 +161,13 @@ fn options(cursor: &mut Cursor) -> Result<Vec<Definition>, SqlError> {
 }
 
 fn take_flag(options: &mut Vec<Definition>, name: &str) -> Result<Option<bool>, SqlError> {
-    let is_it = |of: &Definition| of.name == name && matches!(of.namespace.as_deref(), Some("timescaledb" | "tsdb"));
-    let found = options.iter().position(is_it).map(|place| options.remove(place));
-    found.map(|option| boolean(name, option.value.as_deref().unwrap_or("true"))).transpose()
+    take(options, name).map(|option| boolean(name, option.value.as_deref().unwrap_or("true"))).transpose()
+}
+
+fn take(options: &mut Vec<Definition>, name: &str) -> Option<Definition> {
+    let place = options.iter().position(|of| match of.namespace.as_deref() {
+        Some(namespace) => matches!(namespace, "timescaledb" | "tsdb") && of.name == name,
+        None => of.name.strip_prefix("timescaledb.") == Some(name),
+    });
+    place.map(|place| options.remove(place))
 }

@@ -11,7 +11,7 @@ use meridian_proto::SqlType;
 use super::alter::alter_table;
 use super::calls::procedure_call;
 use super::code::statement::{CodeStatement, ROUTINE_WORDS};
-use super::continuous::materialized_view;
+use super::continuous::{is_about_aggregate, materialized_view};
 use super::copy::parse_copy;
 use super::cursors::{close, declare, fetch};
 use super::ddl::{identifier, object_name};
@@ -76,9 +76,7 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     match word.as_str() {
         "select" | "values" | "with" | "table" => query_statement(cursor),
         "insert" | "update" | "delete" | "merge" => writes::parse_write(cursor),
-        "create" | "alter" | "drop" | "refresh" if cursor.is_word_at(1, "materialized") => {
-            materialized_view(cursor, &word)
-        }
+        "create" | "alter" | "drop" | "refresh" if is_about_aggregate(cursor) => materialized_view(cursor, &word),
         // Data nodes place their files themselves.
         "create" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "CREATE TABLESPACE" }),
         "drop" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "DROP TABLESPACE" }),

@@ -16,7 +16,7 @@ use super::{Answer, Call, nothing};
 use crate::error::SqlError;
 use crate::exec::actor::role_name;
 use crate::exec::catalog::StatementCatalog;
-use crate::exec::virtual_table::{Row, text};
+use crate::exec::virtual_table::Row;
 use crate::schedule;
 use crate::sql::set_function::alter_job_columns;
 

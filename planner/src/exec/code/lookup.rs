@@ -244,7 +244,7 @@ impl StatementCatalog {
     }
 
     pub(crate) fn fields_of_relation(&self, name: &Name) -> Result<Fields, SqlError> {
-        if let Some(view) = Relations::view(self, name.schema.as_deref(), &name.name) {
+        if let Some(view) = Relations::view(self, name.schema.as_deref(), &name.name)? {
             return Ok(view.columns.into_iter().zip(view.types.into_iter().map(Type::from)).collect());
         }
         let schema = self.find(name.schema.as_deref(), &name.name).ok_or_else(|| name.not_found())?.schema();

@@ -52,7 +52,7 @@ fn of_views(objects: &StatementObjects) -> Vec<Named> {
     for object in objects.catalog.objects() {
         let ObjectKind::View(view) = &object.kind else { continue };
         let Ok(query) = parse_query_text(&view.query) else { continue };
-        let mut used = BTreeSet::new();
+        let mut used: BTreeSet<u32> = view.continuous.iter().map(|of| of.materialization.0).collect();
         let _ = visit_relations(&*query, |name| {
             used.extend(relation_oid(objects, &name.to_string()));
             ControlFlow::<()>::Continue(())

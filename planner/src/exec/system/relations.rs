@@ -155,10 +155,11 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
     let mut relations = Vec::new();
     let tables = catalog.tables();
     let referenced: Vec<_> = tables.iter().flat_map(|table| references(table)).collect();
+    let shows_options = catalog.settings().is_on("meridian.show_table_options");
     for table in tables {
         let schema = (schema_of(&table.namespace), table.namespace.as_str());
         let mut row = RelationRow::of_table(&table, schema).owned(catalog);
-        if catalog.settings().is_on("meridian.show_table_options") {
+        if shows_options {
             row.options = table_options::shown(&table);
         }
         if catalog.searches(crate::exec::catalog::PUBLIC) {
@@ -177,7 +178,9 @@ pub(super) fn of_statement(catalog: &StatementCatalog) -> Vec<RelationRow> {
     let objects = catalog.objects();
     relations.extend(objects.iter().filter_map(|object| {
         let schema = (schema_of(&object.namespace), object.namespace.as_str());
-        Some(RelationRow::of_object(object, schema)?.owned(catalog))
+        let aggregate = catalog.aggregate_of(object).filter(|_| shows_options);
+        let row = RelationRow::of_object(object, schema)?.owned(catalog);
+        Some(RelationRow { options: aggregate.map(|of| of.options()), ..row })
     }));
     let views = (INFORMATION_VIEW_OID..).zip(INFORMATION_VIEWS).map(|(oid, view)| (oid, TIMESCALEDB_INFORMATION, view));
     for (oid, namespace, view) in views.chain(CLUSTER_VIEWS.map(|view| (view.oid, view.schema, view.name))) {

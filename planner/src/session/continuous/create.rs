@@ -64,8 +64,11 @@ impl Session {
         if new.has_rows {
             self.check_outside_block("CREATE MATERIALIZED VIEW ... WITH DATA")?;
         }
-        let design = Design::try_new(new, catalog, &self.planning(catalog))?;
-        let materialization = Box::pin(self.create_materialization(&design, catalog, cancel)).await?;
+        let mut design = Design::try_new(new, catalog, &self.planning(catalog))?;
+        let materialization = match &new.materialization {
+            Some(table) => design.adopt(table, catalog)?,
+            None => Box::pin(self.create_materialization(&design, catalog, cancel)).await?,
+        };
         let kind = ObjectKind::View(design.into_view(materialization, new.is_real_time));
         let view =
             self.keep_new_object(Object { oid: 0, namespace, name: new.name.name.clone(), kind }, catalog).await?;
@@ -88,7 +91,11 @@ impl Session {
         let id = self.create_private(defined(&create, INTERNAL.to_owned(), catalog)?.0, catalog).await?;
         self.partition(&design.dimensions(table, catalog), cancel).await?;
         let (table, _) = self.definition(id).await?;
-        let name = format!("{}_{}", table.name, table.hypertable().map_or(0, |hypertable| hypertable.id));
+        let mut name = format!("{}_{}", table.name, table.hypertable().map_or(0, |hypertable| hypertable.id));
+        // A restored table has the number that it had in another cluster.
+        while catalog.check_free(INTERNAL, &name).is_err() {
+            name.push('_');
+        }
         self.keep_table(Table { name, ..table })?;
         Ok(id)
     }
@@ -116,6 +123,19 @@ impl Design {
             Some(format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
         })?;
         Ok(Self { query, columns, shown_count, bucket, bucketing, space, source })
+    }
+
+    /// Takes a restored table as the materialization, with the names of its columns.
+    fn adopt(&mut self, name: &str, catalog: &StatementCatalog) -> Result<TableId, SqlError> {
+        let table = catalog.target(&Name { schema: Some(INTERNAL.to_owned()), name: name.to_owned() })?;
+        catalog.check_table_owner(&table)?;
+        let fits = table.schema.columns.iter().map(|of| &of.sql_type).eq(self.columns.iter().map(|of| &of.sql_type))
+            && table.schema.position_of(time_column(&table)?.id) == Some(self.bucket);
+        if !fits || table.id == catalog.raw_table(&self.source).id || catalog.aggregate_in(table.id).is_some() {
+            return Err(SqlError::new("42P16", format!("table \"{name}\" cannot store this continuous aggregate")));
+        }
+        self.columns.clone_from(&table.schema.columns);
+        Ok(table.id)
     }
 
     /// Equal space keys, copies and nodes put the materialization into the placement group of its source.

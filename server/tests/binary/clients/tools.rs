@@ -43,13 +43,14 @@ async fn a_dump_is_read_back() {
     tool("psql", source.sql_port(), &["-X", "-vON_ERROR_STOP=1", "-f", &format!("{FOLDER}/dumped.sql")]);
     tool("pg_dump", source.sql_port(), &["--format=directory", "--jobs=2", "--file", path]);
     tool("pg_restore", target.sql_port(), &["--dbname=meridian", "--jobs=2", path]);
-    for view in ["dimensions", "compression_settings"] {
+    for view in ["dimensions", "compression_settings", "continuous_aggregates"] {
         let query = format!("SELECT * FROM timescaledb_information.{view} ORDER BY 2, 3");
         assert_eq!(old.rows(&query).await, new.rows(&query).await, "{view}");
     }
     for query in ["TABLE readings ORDER BY 1", "TABLE app.sites ORDER BY 1", "TABLE app.parts", "TABLE big"] {
         assert_eq!(old.rows(query).await, new.rows(query).await, "{query}");
     }
+    assert_eq!(new.rows("SELECT max FROM daily ORDER BY day").await, ["2.50", "-"]);
     assert_eq!(new.one("INSERT INTO app.sites (name) VALUES ('new') RETURNING id > 2").await, "t");
     // Lines with a backslash hold a random key.
     let schema = |node: &Node| -> String {
