@@ -1,4 +1,4 @@
-//! Creates the tables and loads them through COPY, as any client would.
+//! Creates the tables and loads them through COPY, as any client would. A data node is killed in the middle.
 
 use std::io::{IsTerminal, Read};
 use std::time::Instant;
@@ -9,13 +9,16 @@ use indicatif::{ProgressBar, ProgressDrawTarget, ProgressStyle};
 use tokio_postgres::Client;
 
 use super::data::{DATASETS, Dataset};
-use super::sql_error;
+use super::processes::Cluster;
+use super::{count, sql_error};
 use crate::failure::Failure;
 
 /// Size of one CopyData message.
 const PIECE_BYTES: usize = 64 << 10;
+/// A data node is killed when half of this table is sent.
+const DISTURBED_TABLE: &str = "flights";
 
-pub async fn load(client: &Client) -> Result<(), Failure> {
+pub async fn load(client: &Client, cluster: &mut Cluster) -> Result<(), Failure> {
     for dataset in DATASETS {
         for statement in dataset.statements {
             client.simple_query(statement).await.map_err(|error| {
@@ -26,25 +29,30 @@ pub async fn load(client: &Client) -> Result<(), Failure> {
     println!("Loading nycflights13 (all flights from New York City in 2013) through COPY:");
     for dataset in DATASETS {
         let started = Instant::now();
-        let rows = copy(client, dataset)
+        let rows = copy(client, dataset, cluster)
             .await
             .map_err(|reason| Failure::failed(format!("could not load {}: {reason}", dataset.table)))?;
         let seconds = started.elapsed().as_secs_f64();
         println!("  {:<9} {rows:>7} rows in {seconds:.2} s", dataset.table);
-        if rows != dataset.rows {
-            return Err(Failure::failed(format!("{} should have {} rows", dataset.table, dataset.rows)));
+    }
+    for Dataset { table, rows, .. } in DATASETS {
+        let counted = count(client, table).await?;
+        if counted != *rows {
+            return Err(Failure::failed(format!("{table} has {counted} rows instead of {rows}")));
         }
     }
+    println!("With one data node down, count(*) finds every row of every table.");
     Ok(())
 }
 
 /// Runs one COPY and returns the number of rows that the server counted.
-async fn copy(client: &Client, dataset: &Dataset) -> Result<u64, String> {
+async fn copy(client: &Client, dataset: &Dataset, cluster: &mut Cluster) -> Result<u64, String> {
     let statement = format!("COPY {} FROM STDIN WITH (FORMAT csv, HEADER true, NULL 'NA')", dataset.table);
     let sink = client.copy_in::<_, Bytes>(&statement).await.map_err(|error| sql_error(&error))?;
     let mut sink = std::pin::pin!(sink);
     let bar = progress_bar(dataset);
     let mut reader = dataset.reader().map_err(|error| error.to_string())?;
+    let mut is_kill_due = dataset.table == DISTURBED_TABLE;
     loop {
         let mut piece = Vec::with_capacity(PIECE_BYTES);
         (&mut reader).take(PIECE_BYTES as u64).read_to_end(&mut piece).map_err(|error| error.to_string())?;
@@ -53,6 +61,11 @@ async fn copy(client: &Client, dataset: &Dataset) -> Result<u64, String> {
         }
         bar.inc(piece.len() as u64);
         sink.send(Bytes::from(piece)).await.map_err(|error| sql_error(&error))?;
+        if is_kill_due && bar.position() >= dataset.bytes / 2 {
+            is_kill_due = false;
+            let name = cluster.kill_data_node().await.map_err(|failure| failure.to_string())?;
+            bar.suspend(|| println!("  kill -9 {name}, in the middle of the COPY of {DISTURBED_TABLE}"));
+        }
     }
     let rows = sink.finish().await.map_err(|error| sql_error(&error));
     bar.finish_and_clear();

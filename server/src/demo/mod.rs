@@ -1,5 +1,5 @@
-//! `meridian demo`: runs a cluster of six processes on loopback, loads real data, shows five queries, and removes
-//! everything.
+//! `meridian demo`: runs a cluster of six processes on loopback, loads real data while a data node is killed, shows
+//! five queries, brings the node back, and removes everything.
 //!
 //! `data` has the data sets, `processes` runs the nodes, `load` fills the tables, and `queries` shows results.
 //! `leftovers` removes the files of an earlier demo that was killed.
@@ -17,6 +17,10 @@ use clap::Args;
 use crate::failure::Failure;
 use crate::signals::Stop;
 use processes::Cluster;
+
+/// Longest wait for the killed node to catch up.
+const REPAIR_TIMEOUT: Duration = Duration::from_secs(120);
+const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 #[derive(Debug, Args)]
 pub struct DemoArgs {
@@ -67,17 +71,21 @@ async fn run_until_stopped(exit: bool) -> Result<(), Failure> {
 /// Runs the visible part of the demo.
 async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
     let started = Instant::now();
-    println!("Starting 3 access nodes and 3 data nodes in {}", cluster.folder().display());
+    println!(
+        "Starting 3 access nodes and 3 data nodes in {}, with two copies of each chunk",
+        cluster.folder().display()
+    );
     cluster.start().await?;
     println!("The cluster is ready after {:.1} s.\n", started.elapsed().as_secs_f64());
 
     let address = cluster.sql_address();
     let client = connect(&address).await?;
-    load::load(&client).await?;
+    load::load(&client, cluster).await?;
     for (number, query) in queries::QUERIES.iter().enumerate() {
         println!("\n{}. {}\n", number + 1, query.title);
         queries::run(&client, query).await?;
     }
+    repair(&client, cluster).await?;
     if exit {
         return Ok(End::Done);
     }
@@ -87,6 +95,28 @@ async fn show(cluster: &mut Cluster, exit: bool) -> Result<End, Failure> {
     );
     // Ctrl-C cancels this wait from outside. It ends by itself only when a node dies.
     Err(cluster.first_to_die().await)
+}
+
+/// Starts the killed node again and waits until it has caught up.
+async fn repair(client: &tokio_postgres::Client, cluster: &mut Cluster) -> Result<(), Failure> {
+    let endangered = async || count(client, "meridian_information.placement WHERE live_copies < 2").await;
+    println!("\n{} chunks have only one copy left. Starting the killed node again ...", endangered().await?);
+    let started = Instant::now();
+    cluster.restart_data_node().await?;
+    while endangered().await? > 0 {
+        if started.elapsed() > REPAIR_TIMEOUT {
+            return Err(Failure::failed("the killed node does not catch up"));
+        }
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+    println!("Every chunk has two copies again after {:.1} s.", started.elapsed().as_secs_f64());
+    Ok(())
+}
+
+async fn count(client: &tokio_postgres::Client, rows: &str) -> Result<u64, Failure> {
+    let row = client.query_one(&format!("SELECT count(*) FROM {rows}"), &[]).await;
+    let row = row.map_err(|error| Failure::failed(format!("could not count {rows}: {}", sql_error(&error))))?;
+    Ok(row.get::<_, i64>(0).unsigned_abs())
 }
 
 async fn connect(address: &str) -> Result<tokio_postgres::Client, Failure> {

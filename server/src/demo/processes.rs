@@ -73,6 +73,20 @@ impl Cluster {
         Ok(())
     }
 
+    /// Kills the last data node with SIGKILL, and returns its name.
+    pub async fn kill_data_node(&mut self) -> Result<String, Failure> {
+        let mut node = self.nodes.pop().ok_or_else(|| Failure::failed("no node is running"))?;
+        node.child.kill().await.map_err(|error| Failure::failed(format!("could not kill {}: {error}", node.name)))?;
+        Ok(node.name)
+    }
+
+    /// Starts the killed data node again, with its folder.
+    pub async fn restart_data_node(&mut self) -> Result<(), Failure> {
+        let access: Vec<String> = self.nodes[..ACCESS_NODES].iter().map(|node| node.cluster.clone()).collect();
+        self.start_node("data", format!("dn{DATA_NODES}"), &access).await?;
+        self.wait_ready(self.nodes.len() - 1).await
+    }
+
     async fn start_node(&mut self, role: &str, name: String, join: &[String]) -> Result<(), Failure> {
         let log = self.folder.join(format!("{name}.log"));
         let mut command = node_command(role, &name, join, &self.folder.join(&name), &log)
@@ -110,7 +124,7 @@ impl Cluster {
     async fn create_cluster(&self, address: &str) -> Result<(), Failure> {
         let output = own_binary()
             .map_err(|error| Failure::failed(format!("could not find the own binary: {error}")))?
-            .args(["cluster", "init", "--cluster", address])
+            .args(["cluster", "init", "--replication-factor", "2", "--cluster", address])
             .kill_on_drop(true)
             .output()
             .await
