@@ -17,6 +17,7 @@ mod keeper;
 mod returning;
 mod sink;
 mod values;
+mod bound_rows;
 mod insert_run;
 mod write;
 mod insert_batch;
@@ -64,6 +65,7 @@ use meridian_pgtypes::{Encoding, Format};
 use meridian_proto::{CatalogVersion, SqlType};
 use tokio_util::sync::CancellationToken;
 
+pub(crate) use self::bound_rows::Bound;
 use self::code::Code;
 use self::copy::CopyState;
 use self::cursors::Cursors;

@@ -218,6 +218,8 @@ pub struct Settings {
     current: Values,
     transaction: Option<Saved>,
     told: BTreeMap<&'static str, String>,
+    /// The current values when `told` was last brought up to date.
+    told_for: Option<Values>,
 }
 
 #[derive(Clone, Debug)]
@@ -402,12 +404,17 @@ impl Settings {
     /// All parameters that a client is told when it connects.
     pub fn reported(&mut self) -> Vec<(String, String)> {
         self.told.clear();
+        self.told_for = None;
         self.take_changed()
     }
 
     /// Reported parameters whose values have changed since the client was last told.
     pub fn take_changed(&mut self) -> Vec<(String, String)> {
         let mut changed = Vec::new();
+        if self.told_for.as_ref() == Some(&self.current) {
+            return changed;
+        }
+        self.told_for = Some(self.current.clone());
         for definition in DEFINITIONS.iter().filter(|definition| definition.reported) {
             let value = self.find(&definition.name.to_ascii_lowercase()).unwrap_or_default();
             if self.told.get(definition.name) != Some(&value) {

@@ -13,16 +13,15 @@ use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 
-use super::Session;
-use super::ddl::done;
+use super::bound_rows::{BadParameter, Bound, BoundRows};
 use super::rows::RowMaker;
 use super::sink::Sink;
 use super::transaction::meta_deadline;
-use super::values::parameter_for;
 use super::write::given_by_values;
+use super::{Prepared, Session};
 use crate::error::SqlError;
 use crate::outcome::Outcome;
-use crate::sql::insert_values::{Cell, Values};
+use crate::sql::insert_values::Values;
 use crate::sql::returning::Returning;
 use crate::sql::statement::{Insert, InsertSource, Statement};
 
@@ -36,8 +35,8 @@ pub(super) struct InsertRun {
     sink: Sink,
     maker: RowMaker,
     format: Format,
-    /// Rows of parameters by column, which become arrays only when they are sent. `None` if rows need further checks.
-    loose: Option<Vec<Vec<ScalarValue>>>,
+    /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
+    bound: Option<BoundRows>,
     held_bytes: usize,
 }
 
@@ -76,9 +75,12 @@ impl Session {
         let held_bytes = batch.get_array_memory_size();
         self.hold(&mut sink, batch).await?;
         let outcome = self.inserted(&mut sink, insert, parameters).await?;
-        let is_free = maker.refuses_only_nulls() && !sink.is_guarded() && sink.returned.is_none() && values.width > 0;
-        let loose = is_free.then(|| vec![Vec::new(); values.width]);
-        let run = InsertRun { first: Arc::clone(insert), sink, maker, format: self.format(), loose, held_bytes };
+        let is_free = maker.refuses_only_nulls()
+            && !sink.is_guarded()
+            && sink.returned.is_none()
+            && sink.table.generated.is_empty();
+        let bound = is_free.then(BoundRows::default);
+        let run = InsertRun { first: Arc::clone(insert), sink, maker, format: self.format(), bound, held_bytes };
         self.open_mut()?.run = Some(Box::new(run));
         Ok(outcome)
     }
@@ -111,6 +113,39 @@ impl Session {
         Ok(None)
     }
 
+    /// Whether [`Self::insert_bound`] is worth a try.
+    pub(crate) fn takes_bound_rows(&self) -> bool {
+        let run = self.transaction.as_ref().and_then(|open| open.run.as_ref());
+        run.is_some_and(|run| run.bound.is_some() && run.held_bytes < HELD_BYTES_MAX)
+    }
+
+    /// Executes the prepared statement of this name, or else `unnamed`, if it only adds its parameters to the run as
+    /// one row. Returns false if nothing was done.
+    pub(crate) fn insert_bound(
+        &mut self,
+        name: &str,
+        unnamed: Option<&Prepared>,
+        bound: &Bound<'_>,
+    ) -> Result<bool, BadParameter> {
+        let prepared = if name.is_empty() { unnamed } else { self.prepared.get(name) };
+        if let Some(Prepared { statement: Statement::Insert(insert), parameters, .. }) = prepared
+            && parameters.len() == bound.values.len()
+            && let Some(values) = values_for_run(insert)
+            && let Some(run) = self.transaction.as_mut().and_then(|open| open.run.as_deref_mut())
+            && run.fits(insert, values, &self.gateway.cluster.catalog.current())
+            && let Some(rows) = &mut run.bound
+        {
+            rows.select(insert, values, parameters, bound.oids, &run.maker);
+            run.held_bytes += bound
+                .values
+                .iter()
+                .map(|value| size_of::<u64>() + value.as_ref().map_or(0, |bytes| bytes.len()))
+                .sum::<usize>();
+            return rows.push(bound, &run.maker, &run.format);
+        }
+        Ok(false)
+    }
+
     async fn add_to_run(
         &mut self,
         run: &mut InsertRun,
@@ -126,9 +161,6 @@ impl Session {
         }
         if !run.sink.table.generated.is_empty() {
             given_by_values(&run.sink.table, insert, values)?;
-        }
-        if run.add_loose(values, parameters)? {
-            return Ok(done("INSERT 0 1"));
         }
         run.gather()?;
         run.sink.cancel = cancel.clone();
@@ -163,33 +195,12 @@ impl InsertRun {
         (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.sink.moment.view)
     }
 
-    /// Takes a single row of parameters that cannot be refused any more. Returns false for other rows.
-    fn add_loose(&mut self, values: &Values, parameters: &[ScalarValue]) -> Result<bool, SqlError> {
-        let Some(loose) = self.loose.as_mut().filter(|_| values.rows == 1) else { return Ok(false) };
-        let mut row = Vec::with_capacity(values.width);
-        for (index, position) in self.maker.given.iter().enumerate() {
-            let column = &self.maker.table.schema.columns[*position];
-            let (Cell::Parameter(number), true) = (values.cell(0, index), values.is_plain(0, index, &column.sql_type))
-            else {
-                return Ok(false);
-            };
-            let value = parameter_for(parameters, *number, column, &self.format)?;
-            if column.not_null && value.is_null() {
-                return Ok(false);
-            }
-            self.held_bytes += value.size();
-            row.push(value);
-        }
-        loose.iter_mut().zip(row).for_each(|(column, value)| column.push(value));
-        Ok(true)
-    }
-
-    /// Turns the loose rows into a held batch.
+    /// Turns the bound rows into a held batch.
     fn gather(&mut self) -> Result<(), SqlError> {
-        let Some(loose) = self.loose.as_mut().filter(|loose| !loose[0].is_empty()) else { return Ok(()) };
-        let rows = loose[0].len();
-        let columns = loose.iter_mut().map(|values| ScalarValue::iter_to_array(values.drain(..)));
-        self.sink.held.push(self.maker.complete(&columns.collect::<Result<Vec<_>, _>>()?, rows)?);
+        let columns = self.bound.as_mut().map(BoundRows::take).unwrap_or_default();
+        if let Some(first) = columns.first() {
+            self.sink.held.push(self.maker.complete(&columns, first.len())?);
+        }
         Ok(())
     }
 }

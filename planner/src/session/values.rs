@@ -164,7 +164,7 @@ impl Cells<'_> {
 }
 
 /// A parameter as a value of a column's type.
-pub(super) fn parameter_for(
+fn parameter_for(
     parameters: &[ScalarValue],
     number: usize,
     column: &Column,

@@ -145,7 +145,7 @@ impl Connection<'_> {
             Ok(()) => Ok(()),
             Err(Failure::Ended(ended)) => Err(ended),
             Err(Failure::Error(error)) => {
-                self.fail(&error).await;
+                Box::pin(self.fail(&error)).await;
                 if is_extended {
                     self.skip_until_sync = true;
                 } else {
@@ -157,19 +157,21 @@ impl Connection<'_> {
     }
 
     /// `held` is the memory that the request's message has taken from the budget.
+    /// Large futures are boxed, or every message would copy the largest one.
     async fn serve_request(&mut self, request: Request, held: Held) -> Result<(), Failure> {
         match request {
-            Request::Query(sql) => self.query(&sql).await.map_err(|failure| located(failure, &sql)),
+            Request::Query(sql) => Box::pin(self.query(&sql)).await.map_err(|failure| located(failure, &sql)),
             Request::Parse { name, sql, oids } => {
-                self.parse(name, &sql, oids, held).await.map_err(|failure| located(failure, &sql))
+                Box::pin(self.parse(name, &sql, oids, held)).await.map_err(|failure| located(failure, &sql))
             }
+            Request::Bind(bind) if self.insert_bound(&bind)? => Ok(()),
             Request::Bind(bind) => match self.batch_from(&bind) {
                 Some(batch) if Box::pin(self.execute_batch(&batch)).await? => Ok(()),
                 _ => self.bind(bind, held),
             },
             Request::Describe(target) => self.describe(&target),
             Request::Close(target) => self.close_target(&target),
-            Request::Execute { portal, rows_max } => self.execute(&portal, rows_max).await,
+            Request::Execute { portal, rows_max } => Box::pin(self.execute(&portal, rows_max)).await,
             Request::Flush => Ok(self.wire.flush().await?),
             Request::Sync => self.sync().await,
             Request::Terminate => Err(Failure::Ended(Ended::Closed)),

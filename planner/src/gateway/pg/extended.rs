@@ -290,7 +290,9 @@ impl Connection<'_> {
 
     pub(super) async fn sync(&mut self) -> Result<(), Failure> {
         self.skip_until_sync = false;
-        self.end_implicit().await?;
+        if self.implicit {
+            Box::pin(self.end_implicit()).await?;
+        }
         if self.session.transaction_status() == TransactionStatus::Idle {
             self.portals.clear();
         }
@@ -335,7 +337,7 @@ fn with_catalog_types(mut oids: Vec<u32>, prepared: Option<&Prepared>) -> Vec<u3
 }
 
 /// Adds the parameter's number to the context of an error, as PostgreSQL does.
-fn in_parameter(mut error: SqlError, portal: &str, number: usize) -> SqlError {
+pub(super) fn in_parameter(mut error: SqlError, portal: &str, number: usize) -> SqlError {
     let place = match portal {
         "" => format!("unnamed portal parameter ${number}"),
         name => format!("portal \"{name}\" parameter ${number}"),

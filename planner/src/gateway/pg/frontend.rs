@@ -183,8 +183,8 @@ impl<'a> Body<'a> {
     /// Reads a list: a u16 with the number of elements, then the elements.
     fn list<T>(&mut self, element: impl Fn(&mut Self) -> Result<T, SqlError>) -> Result<Vec<T>, SqlError> {
         let count = self.u16()?;
-        // Not allocated in advance: a wrong count must not reserve memory.
-        let mut list = Vec::new();
+        // An element has two bytes at least, so a wrong count cannot reserve much memory.
+        let mut list = Vec::with_capacity(usize::from(count).min(self.rest.len() / 2));
         for _ in 0..count {
             list.push(element(self)?);
         }

@@ -10,9 +10,12 @@ use tokio_util::sync::CancellationToken;
 use super::backend;
 use super::budget::Held;
 use super::connection::Connection;
+use super::extended::in_parameter;
 use super::failure::Failure;
 use super::frontend::{Bind, Frame, HEAD_BYTES, Head, Request, Target};
 use super::portal::Saved;
+use super::rows::resolve_formats;
+use crate::session::Bound;
 
 /// Fewest executions of a batch. A batch waits for a disk, which takes as long as a few lookups.
 const EXECUTIONS_MIN: usize = 4;
@@ -34,6 +37,38 @@ struct Ahead<'a> {
 }
 
 impl Connection<'_> {
+    /// Serves a Bind and its Execute at once, if they only add a row to those that the session holds. Returns false if
+    /// nothing was done.
+    pub(super) fn insert_bound(&mut self, bind: &Bind) -> Result<bool, Failure> {
+        let mut ahead = Ahead { rest: self.wire.ahead(), encoding: self.wire.encoding() };
+        if !self.session.takes_bound_rows() || !ahead.encoding.is_utf8() {
+            return Ok(false);
+        }
+        let declared = match bind.statement.as_str() {
+            "" => self.unnamed.as_ref().map(|saved| (&saved.oids, &saved.shown)),
+            name => self.declared.get(name).map(|(oids, shown)| (oids, shown)),
+        };
+        let formats = resolve_formats(&bind.formats, bind.parameters.len());
+        let (Some((oids, shown)), Some(is_described), Ok(Some(is_binary))) =
+            (declared, ahead.execution_of(bind), formats)
+        else {
+            return Ok(false);
+        };
+        let unnamed = self.unnamed.as_ref().and_then(|saved| saved.prepared.as_ref());
+        let bound = Bound { oids, values: &bind.parameters, is_binary: &is_binary };
+        let is_done = self
+            .session
+            .insert_bound(&bind.statement, unnamed, &bound)
+            .map_err(|(number, error)| in_parameter(error.into(), "", number))?;
+        if is_done {
+            self.session.begin_statement(Some(shown));
+            let bytes = self.wire.ahead().len() - ahead.rest.len();
+            self.wire.consume(bytes);
+            self.answer_execution(is_described, "INSERT 0 1");
+        }
+        Ok(is_done)
+    }
+
     /// The batch that begins with this Bind, if there is one.
     pub(super) fn batch_from(&mut self, first: &Bind) -> Option<Batch> {
         if !self.session.takes_batches() {
@@ -54,12 +89,7 @@ impl Connection<'_> {
     }
 
     fn add_execution(&self, batch: &mut Batch, bind: &Bind, ahead: &mut Ahead<'_>) -> Option<()> {
-        let next = ahead.next()?;
-        let is_described = next == Request::Describe(Target::Portal(String::new()));
-        let next = if is_described { ahead.next()? } else { next };
-        if !matches!(next, Request::Execute { portal, .. } if portal.is_empty() && bind.portal.is_empty()) {
-            return None;
-        }
+        let is_described = ahead.execution_of(bind)?;
         batch.parameters.extend(self.read_parameters(&batch.saved, bind).ok()?);
         batch.is_described.push(is_described);
         batch.bytes = self.wire.ahead().len() - ahead.rest.len();
@@ -80,18 +110,33 @@ impl Connection<'_> {
         };
         self.batch_max = self.batch_max.max(counts.len() * 3 / 2);
         self.wire.consume(batch.bytes);
-        self.portals.remove("");
-        self.door.counters.statements.add(counts.len() as u64);
         self.tell_notices();
         for (rows, is_described) in counts.into_iter().zip(&batch.is_described) {
-            backend::bind_complete(self.wire.output());
-            if *is_described {
-                backend::no_data(self.wire.output());
-            }
-            backend::command_complete(self.wire.output(), &format!("INSERT 0 {rows}"));
+            self.answer_execution(*is_described, &format!("INSERT 0 {rows}"));
         }
         self.wire.flush_if_large().await?;
         Ok(true)
+    }
+
+    fn answer_execution(&mut self, is_described: bool, tag: &str) {
+        self.portals.remove("");
+        self.door.counters.statements.add(1);
+        backend::bind_complete(self.wire.output());
+        if is_described {
+            backend::no_data(self.wire.output());
+        }
+        backend::command_complete(self.wire.output(), tag);
+    }
+}
+
+impl Ahead<'_> {
+    /// Reads the Execute behind a Bind of the unnamed portal. Returns whether a Describe stands between them.
+    fn execution_of(&mut self, bind: &Bind) -> Option<bool> {
+        let next = self.next()?;
+        let is_described = next == Request::Describe(Target::Portal(String::new()));
+        let next = if is_described { self.next()? } else { next };
+        matches!(next, Request::Execute { portal, .. } if portal.is_empty() && bind.portal.is_empty())
+            .then_some(is_described)
     }
 }
 

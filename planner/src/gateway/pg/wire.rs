@@ -8,7 +8,7 @@ use std::sync::Arc;
 
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use meridian_pgtypes::Encoding;
-use tokio::io::AsyncWriteExt;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 use tokio::net::tcp::{OwnedReadHalf, OwnedWriteHalf};
 use tokio::time::timeout;
@@ -137,7 +137,7 @@ impl Wire {
                 None => {
                     self.flush().await?;
                     self.release_memory();
-                    self.fill_or_close(READ_BYTES).await?;
+                    self.fill_or_close(IDLE_BYTES).await?;
                 }
             }
         }
@@ -288,18 +288,12 @@ impl Wire {
         if self.tls.is_some() {
             return self.fill_encrypted(bytes_max).await;
         }
-        loop {
-            self.reader.readable().await?;
-            self.input.reserve(bytes_max);
-            match self.reader.try_read_buf(&mut (&mut self.input).limit(bytes_max)) {
-                Ok(count) => {
-                    self.counters.bytes_received.add(count as u64);
-                    return Ok(count);
-                }
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
-                Err(error) => return Err(error),
-            }
-        }
+        self.reader.readable().await?;
+        self.input.reserve(bytes_max);
+        // Unlike `try_read_buf`, this takes a short read for an empty socket, which saves a system call per request.
+        let count = self.reader.read_buf(&mut (&mut self.input).limit(bytes_max)).await?;
+        self.counters.bytes_received.add(count as u64);
+        Ok(count)
     }
 
     async fn fill_encrypted(&mut self, bytes_max: usize) -> io::Result<usize> {
@@ -441,7 +435,6 @@ impl Wire {
 
 #[cfg(test)]
 mod tests {
-    use tokio::io::AsyncReadExt;
     use tokio::net::TcpListener;
 
     use super::*;

@@ -1,4 +1,4 @@
-"""Pipelined INSERTs into tables with keys: each has its own count and its own error. Prints `ok`."""
+"""Pipelined INSERTs: each has its own count and its own error. Prints `ok`."""
 
 import sys
 
@@ -38,4 +38,10 @@ assert pipeline(f"{insert} ON CONFLICT DO NOTHING", [*range(200), 199]) == [0, 1
 upsert = "INSERT INTO t VALUES ($1 + 0) ON CONFLICT (k) DO UPDATE SET n = t.n + 1 WHERE t.n < 3"
 assert pipeline(upsert, [*range(190, 210)] * 3) == [1] * 40 + [0] * 10 + [1] * 10
 assert totals() == (210, 250)
+
+connection.execute("DROP TABLE t; CREATE TABLE t (k int NOT NULL, n bigint)")
+assert pipeline(insert, [1, 2, 3, "x", 4]) == [1, 1, 1, b"22P02"]
+rows = [(k, n) for k in (-300, 7, 70_000) for n in (-2, -1, None, 255, -40_000, 2**40)]
+connection.cursor().executemany("INSERT INTO t VALUES (%s, %s)", rows)
+assert set(connection.execute("SELECT * FROM t")) == set(rows) and totals()[0] == len(rows)
 print("ok")
