@@ -685,6 +685,7 @@ mod tests {
                 query: "SELECT 1".into(),
                 columns: vec!["a".into()],
                 types: vec![SqlType::Int4],
+                continuous: None,
             })),
             object(ObjectKind::Sequence(Sequence { next: None, ..Sequence::default() })),
             object(ObjectKind::Sequence(Sequence {
