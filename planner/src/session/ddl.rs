@@ -62,9 +62,7 @@ impl StatementCatalog {
         if table.hypertable().is_some() && self.view.table(table.id).is_some_and(|stored| stored.hypertable().is_none())
         {
             let message = format!("table \"{}\" takes no rows until create_hypertable is committed", table.name);
-            return Err(
-                SqlError::unsupported(message).with_hint("COMMIT first, or create the table in the same transaction.")
-            );
+            return Err(SqlError::unsupported(message).with_hint("COMMIT first, or pass migrate_data => true."));
         }
         Ok(table)
     }
@@ -100,8 +98,8 @@ impl Session {
         Ok((Arc::unwrap_or_clone(without_hidden(table)), catalog))
     }
 
-    /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is refused now and not
-    /// at the first row.
+    /// Compiles the DEFAULT, CHECK, key and generated expressions of a table, so that an invalid one is refused now and
+    /// not at the first row.
     pub(super) fn check_expressions(&self, table: &Table, catalog: &StatementCatalog) -> Result<(), SqlError> {
         Watch::new(table, &self.planning(catalog), &self.gateway.base)?;
         RowMaker::new(Arc::new(table.clone()), vec![], &self.planning(catalog), &self.gateway.base).map(drop)

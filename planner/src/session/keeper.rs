@@ -208,7 +208,7 @@ fn as_referenced(key: u128) -> u128 {
     !key
 }
 
-/// Rows that are cheap to split by chunk: the columns of a key, which include all dimensions, and then the rows' numbers.
+/// Rows that are cheap to split by chunk: the columns of a key, which include all dimensions, then the rows' numbers.
 fn numbered_keys(table: &Table, rows: &RecordBatch) -> Result<RecordBatch, SqlError> {
     let key = keys_of(table).next().map_or(&[][..], |(constraint, _)| &constraint.columns);
     let nothing: ArrayRef = Arc::new(NullArray::new(rows.num_rows()));

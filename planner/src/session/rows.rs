@@ -31,6 +31,7 @@ use crate::sql::change::is_default;
 use crate::sql::constraints::columns_in;
 use crate::sql::enums::EnumType;
 use crate::sql::functions::convert::{constant, from_text, to_text as text_of};
+use crate::sql::functions::session;
 use crate::sql::plan::Planning;
 use crate::sql::syntax::parse_expression;
 
@@ -313,8 +314,7 @@ fn stored(
 pub(super) fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError> {
     let changes = |part: &Expr| {
         let Expr::ScalarFunction(call) = part else { return Ok(false) };
-        let volatility = call.func.signature().volatility;
-        Ok(volatility == Volatility::Volatile || volatility == Volatility::Stable && call.args.is_empty())
+        Ok(call.func.signature().volatility == Volatility::Volatile || session::is_known(call.name()))
     };
     if expr.exists(changes)? { Err(SqlError::new("42P17", message)) } else { Ok(()) }
 }

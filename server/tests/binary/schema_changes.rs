@@ -88,7 +88,7 @@ async fn objects_are_made_and_named_as_postgresql_does() {
     sql.run("DROP INDEX tn; INSERT INTO t VALUES (9, 'n1', 1)").await;
     sql.run("CREATE TABLE copy AS SELECT id, upper(name) AS name FROM t WHERE id < 3").await;
     assert_eq!(sql.rows("SELECT * FROM copy ORDER BY id").await, ["1|N1", "2|N2"]);
-    sql.run("CREATE OR REPLACE VIEW w (k) AS SELECT count(*) FROM copy; CREATE OR REPLACE VIEW w AS SELECT 7 AS seven")
+    sql.run("CREATE OR REPLACE VIEW w (k) AS SELECT count(*) FROM copy; CREATE OR REPLACE VIEW w AS SELECT 1::bigint AS k, 7 AS seven")
         .await;
     assert_eq!(sql.one("SELECT seven FROM w").await, "7");
 }
