@@ -7,6 +7,7 @@ mod frame;
 mod state;
 mod host;
 mod evaluate;
+mod perform;
 mod raise;
 mod interpret;
 mod distributed;

@@ -138,6 +138,10 @@ impl Datum {
             (None, _) => "NULL".to_owned(),
             (Some(_), SqlType::Bool) => return self.is_true().to_string(),
             (Some(digits), SqlType::Int2 | SqlType::Int4 | SqlType::Int8) if !digits.starts_with('-') => digits,
+            // Some rewrites print a tree and parse it again. sqlparser prints these quotes right only in an escape string.
+            (Some(text), _) if text.contains("''") || text.contains("\\'") => {
+                format!("E{}", literal(&text.replace('\\', "\\\\")))
+            }
             (Some(text), _) => literal(&text),
         };
         format!("{value}::{}", self.of.shown())
@@ -148,4 +152,23 @@ impl Datum {
 pub(crate) fn record_text(fields: &[Datum], format: &Format) -> String {
     let shown = |field: &Datum| field.shown(format).map(|text| record_field(&text)).unwrap_or_default();
     format!("({})", fields.iter().map(shown).collect::<Vec<_>>().join(","))
+}
+
+/// The fields of a [`record_text`], as texts.
+pub(crate) fn record_fields(text: &str) -> Option<Vec<Datum>> {
+    let mut letters = text.strip_prefix('(')?.strip_suffix(')')?.chars().peekable();
+    let (mut fields, mut field, mut is_quoted) = (Vec::new(), None::<String>, false);
+    while let Some(letter) = letters.next() {
+        match letter {
+            ',' if !is_quoted => fields.push(Datum::text(field.take().as_deref())),
+            '\\' => field.get_or_insert_default().push(letters.next()?),
+            '"' if !(is_quoted && letters.next_if_eq(&'"').is_some()) => {
+                field.get_or_insert_default();
+                is_quoted = !is_quoted;
+            }
+            _ => field.get_or_insert_default().push(letter),
+        }
+    }
+    fields.push(Datum::text(field.as_deref()));
+    Some(fields)
 }

@@ -36,6 +36,11 @@ impl Session {
         if callee.result != Declared::Trigger {
             return Err(SqlError::new("42P17", format!("function {} must return type trigger", create.function.name)));
         }
+        if catalog.overlay.temporary == callee.routine.name.schema
+            && catalog.overlay.temporary.as_ref() != Some(&table.namespace)
+        {
+            return Err(SqlError::unsupported("a trigger of a permanent table cannot call a temporary function"));
+        }
         let mut trigger = Trigger { table: table.id, function: callee.oid, ..create.trigger.clone() };
         trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
         trigger.condition.iter_mut().for_each(|text| self.qualify_calls(text, catalog));

@@ -20,7 +20,7 @@ use super::host::collect;
 use super::state::{Cache, Compiled, changes_rows};
 use crate::error::SqlError;
 use crate::exec::code::callee::Declared;
-use crate::exec::code::datum::{Datum, Type};
+use crate::exec::code::datum::{Datum, Type, record_fields};
 use crate::exec::code::function::is_user_function;
 use crate::outcome::Outcome;
 use crate::session::Session;
@@ -318,7 +318,23 @@ impl Session {
             }
             (record @ Value::Record(_), _) => Ok(record),
             (value, _) if value.is_null() => Ok(Value::null(declared)),
-            _ => Err(SqlError::new("42804", "cannot use a non-composite value as a row")),
+            (value, Declared::Row(fields)) => {
+                let values = self.convert_row(self.fields_of(value)?, fields.iter().map(|(_, of)| of))?;
+                Ok(Value::Record(Record { fields: Arc::clone(fields), values, is_null: false }))
+            }
+            _ => Err(SqlError::unsupported("a variable of type record takes only rows of queries and other records")
+                .with_hint("Use SELECT * INTO.")),
+        }
+    }
+
+    /// The fields of a row. A function in an expression returns its row as a text.
+    pub(super) fn fields_of(&self, value: Value) -> Result<Vec<Datum>, SqlError> {
+        match value {
+            Value::Record(record) => Ok(record.values),
+            Value::Scalar(datum) => datum
+                .shown(&self.format())
+                .and_then(|text| record_fields(&text))
+                .ok_or_else(|| SqlError::new("42804", "cannot use a non-composite value as a row")),
         }
     }
 }

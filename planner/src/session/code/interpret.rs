@@ -175,7 +175,7 @@ impl Session {
             Step::Assert { condition, message } => self.run_assertion(frame, condition, message.as_ref()).await?,
             Step::Perform(sql) => {
                 let text = self.filled(frame, sql)?;
-                note_count(frame, &self.run_text(&text).await?, true);
+                note_count(frame, &self.perform(&text).await?, true);
             }
             Step::Run { source, into } => self.run_into(frame, source, into.as_ref()).await?,
             Step::Call { call, targets } => Box::pin(self.run_call(frame, call, targets)).await?,

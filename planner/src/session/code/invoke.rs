@@ -345,13 +345,7 @@ impl Session {
             (Some(value), Declared::Row(fields)) if value.is_null() => {
                 fields.iter().map(|(_, of)| Datum::null(of)).collect()
             }
-            (Some(Value::Record(record)), _) => record.values,
-            (Some(_), _) => {
-                return Err(SqlError::new(
-                    "42804",
-                    "cannot return non-composite value from function returning composite type",
-                ));
-            }
+            (Some(value), _) => self.fields_of(value)?,
         };
         if callee.result == Declared::Trigger {
             frame.rows.push(row);

@@ -242,7 +242,7 @@ fn assignment(cursor: &mut Cursor) -> Result<Step, SqlError> {
         cursor.expect(&Token::RBracket)?;
     }
     becomes(cursor)?;
-    Ok(Step::Assign { target, index, value: expression(cursor, &[])? })
+    Ok(Step::Assign { target, index, value: value(cursor)? })
 }
 
 fn iteration(cursor: &mut Cursor) -> Result<Iteration, SqlError> {
@@ -282,12 +282,12 @@ fn plain_step(cursor: &mut Cursor) -> Result<Step, SqlError> {
     }
     cursor.skip(1);
     Ok(match word.as_str() {
-        "return" if cursor.eat_word("next") => Step::ReturnNext(expression(cursor, &[]).ok()),
+        "return" if cursor.eat_word("next") => Step::ReturnNext(value(cursor).ok()),
         "return" if cursor.eat_words(&["query", "execute"]) => Step::ReturnQuery(dynamic(cursor)?.0),
         "return" if cursor.eat_word("query") => {
             Step::ReturnQuery(Source::Static(Sql::statement(text_until(cursor, &[])?)))
         }
-        "return" => Step::Return(expression(cursor, &[]).ok()),
+        "return" => Step::Return(value(cursor).ok()),
         "raise" if cursor.peek() == Some(&Token::SemiColon) => Step::RaiseAgain,
         "raise" => Step::Raise(raise(cursor)?),
         "assert" => Step::Assert {
@@ -405,6 +405,18 @@ fn becomes(cursor: &mut Cursor) -> Result<(), SqlError> {
 
 fn expression(cursor: &mut Cursor, ends: &[&str]) -> Result<Sql, SqlError> {
     text_until(cursor, ends).map(Sql::expression)
+}
+
+/// An expression up to the semicolon. `ROW(a, b)` and `(a, b)` become a query with two columns.
+fn value(cursor: &mut Cursor) -> Result<Sql, SqlError> {
+    let mut row = Cursor::new(cursor.text, cursor.rest());
+    let whole = expression(cursor, &[])?;
+    let _ = row.eat_word("row");
+    let is_query = ["select", "with", "values"].contains(&ahead(&row, 1).as_str());
+    Ok(match enclosed(&mut row, |row| text_until(row, &[",", ")"])) {
+        Ok(fields) if fields.len() > 1 && !is_query && ahead(&row, 0) == ";" => Sql::expression(&fields.join(", ")),
+        _ => whole,
+    })
 }
 
 /// The expression behind an optional keyword.

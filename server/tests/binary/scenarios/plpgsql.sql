@@ -28,6 +28,8 @@ DO $$ BEGIN SELECT 1; END $$; -- fails
 CREATE FUNCTION counted(relation regclass, above int) RETURNS TABLE(label text, n bigint) LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN EXECUTE format('SELECT count(*) FROM %s WHERE id > $1', relation) INTO n USING above; label := relation; RETURN NEXT; FOR r IN SELECT * FROM t WHERE id <= above LOOP label := to_jsonb(r) ->> 'name' || r::text; RETURN NEXT; END LOOP; RETURN QUERY SELECT name AS label, count(*) AS n FROM t GROUP BY label ORDER BY n; END $$;
 SELECT * FROM counted('t', 1);
 SELECT * FROM counted('nothing', 1); -- fails
+CREATE FUNCTION pair(name text) RETURNS t LANGUAGE plpgsql AS $$ BEGIN RETURN ROW(1, name); END $$;
+DO $$ DECLARE odd text := $x$a\' '' ", b$x$; w t; BEGIN w := pair(odd); ASSERT w.name = odd, w; END $$;
 CREATE TYPE level AS ENUM ('low', 'high');
 DO $$ DECLARE l level := 'high'; j jsonb := '{"age": "2 days"}'; at timestamptz := '2024-01-03Z'; BEGIN ASSERT l > 'low' AND at - (j ->> 'age')::interval = '2024-01-01Z'; END $$;
 
@@ -46,6 +48,6 @@ CALL fill(40); -- fails
 ROLLBACK;
 SELECT id FROM t;
 DO $$ BEGIN IF NOT EXISTS (SELECT 1 FROM pg_tables WHERE tablename = 'm') THEN CREATE TABLE m (time timestamptz NOT NULL); END IF; END $$;
---! DO $$ DECLARE name text := 'm'; width interval := '1 day'; BEGIN PERFORM create_hypertable(name, 'time', chunk_time_interval => width); END $$
+--! DO $$ DECLARE name text := 'm'; width interval := '1 day'; BEGIN PERFORM create_hypertable('s.' || name, 'time', chunk_time_interval => width); END $$
 --! SELECT time_interval FROM timescaledb_information.dimensions --> 1 day
 --! DO $$ DECLARE c CURSOR FOR SELECT 1; BEGIN END $$ --> error 0A000

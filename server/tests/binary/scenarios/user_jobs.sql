@@ -3,7 +3,7 @@
 -- covers view: timescaledb_information.jobs
 --! CREATE TABLE m (time timestamptz NOT NULL, v int); SELECT create_hypertable('m', 'time')
 --! INSERT INTO m VALUES ('2020-01-01Z', 1), ('2020-02-01Z', 2), (now(), 3)
---! CREATE PROCEDURE expire(job_id int, config jsonb) LANGUAGE plpgsql AS $$ DECLARE age interval; chunk regclass; BEGIN SELECT jsonb_object_field_text(config, 'age')::interval INTO STRICT age; FOR chunk IN SELECT show_chunks('m', older_than => age) LOOP RAISE NOTICE 'expired: %', chunk; COMMIT; END LOOP; PERFORM drop_chunks('m', older_than => age); END $$
+--! CREATE PROCEDURE expire(job_id int, config jsonb) LANGUAGE plpgsql AS $$ DECLARE age interval; chunk regclass; BEGIN SELECT jsonb_object_field_text(config, 'age')::interval INTO STRICT age; FOR chunk IN SELECT show_chunks('m', older_than => age) LOOP RAISE NOTICE 'expired: %', chunk; COMMIT; END LOOP; PERFORM drop_chunks(format('%I.%I', hypertable_schema, hypertable_name), older_than => age) FROM timescaledb_information.hypertables; END $$
 --! CREATE FUNCTION has_age(config jsonb) RETURNS void LANGUAGE plpgsql AS $$ BEGIN IF config ->> 'age' IS NULL THEN RAISE 'no age'; END IF; END $$
 --! SELECT add_job('has_age', '1 day') --> error 42883
 --! SELECT add_job('expire', '1 day', check_config => 'has_age') --> error P0001
