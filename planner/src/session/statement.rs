@@ -133,7 +133,7 @@ impl Session {
 
     /// Accepts CREATE EXTENSION for the built-in extensions. Scripts for a new database leave out IF NOT EXISTS.
     fn create_extension(&mut self, name: &str) -> Result<Outcome, SqlError> {
-        if ![EXTENSION, "timescaledb_toolkit"].contains(&name) {
+        if ![EXTENSION, "timescaledb_toolkit", "plpgsql"].contains(&name) {
             return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
         }
         self.notice("NOTICE", "42710", format!("extension \"{name}\" already exists, skipping"));

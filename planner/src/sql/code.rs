@@ -9,6 +9,7 @@ pub(crate) mod plpgsql;
 pub(crate) mod routine;
 pub(crate) mod trigger;
 pub(crate) mod calls;
+pub(crate) mod effects;
 pub(crate) mod statement;
 pub(crate) mod template;
 

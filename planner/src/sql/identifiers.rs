@@ -52,6 +52,12 @@ impl AnalyzerRule for Identifiers {
     }
 }
 
+/// The type of an expression whose OIDs stand for names where texts are joined.
+pub(super) fn named_type(value: &Expr, schema: &DFSchema) -> Option<CatalogType> {
+    let (_, field) = value.to_field(schema).ok()?;
+    CatalogType::of_field(&field).filter(|of| of.is_named() && !field.data_type().is_string())
+}
+
 /// Whether a plan has casts or columns of catalog types. Most plans have none, and are not rewritten.
 fn has_identifiers(plan: &LogicalPlan) -> Result<bool> {
     let is_one = |field: &Field| {
@@ -106,6 +112,16 @@ impl Identifiers {
     }
 
     fn expr(&self, expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {
+        if let Expr::ScalarFunction(function) = &expr
+            && ["concat", "concat_ws", "format"].contains(&function.name())
+        {
+            return expr.map_children(|value| {
+                Ok(match named_type(&value, schema) {
+                    Some(source) => Transformed::yes(call(&self.0, Direction::Write, source, value)),
+                    None => Transformed::no(value),
+                })
+            });
+        }
         let Expr::Cast(Cast { expr: value, field }) = expr else { return Ok(self.joined(expr, schema)) };
         let plain = |value: Box<Expr>, field: FieldRef| Ok(Transformed::no(Expr::Cast(Cast { expr: value, field })));
         // The type of a parameter is still unknown.

@@ -23,6 +23,7 @@ use super::errors::{external, is_field_access, no_arithmetic};
 use super::functions::called;
 use super::functions::convert::constant;
 use super::functions::untyped::as_double;
+use super::identifiers::named_type;
 use super::keys::{is_interval, is_jsonb};
 use super::names::shown;
 use super::numerics::{self, Replaced};
@@ -79,8 +80,10 @@ impl ExprPlanner for Operators {
             });
         };
         let is_uuid = |data_type: &DataType| *data_type == SqlType::Uuid.arrow();
+        let is_spelled = |value: &Expr, of: &DataType| is_uuid(of) || named_type(value, schema).is_some();
         if expr.op == BinaryOperator::StringConcat
-            && (is_uuid(&left) && right.is_string() || left.is_string() && is_uuid(&right))
+            && (is_spelled(&expr.left, &left) && right.is_string()
+                || left.is_string() && is_spelled(&expr.right, &right))
         {
             let (left, right) = (cast(expr.left, DataType::Utf8), cast(expr.right, DataType::Utf8));
             return Ok(PlannerResult::Planned(binary(left, Operator::StringConcat, right)));

@@ -162,6 +162,13 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
         flow(defined::in_expression(expr))?;
+        // DataFusion cannot join a subquery without columns.
+        if let Expr::Exists { subquery, .. } = expr
+            && let ast::SetExpr::Select(select) = subquery.body.as_mut()
+            && select.projection.is_empty()
+        {
+            select.projection.push(ast::SelectItem::UnnamedExpr(number(1)));
+        }
         if let Err(error) = gaps::prepare(expr) {
             return ControlFlow::Break(Box::new(error));
         }

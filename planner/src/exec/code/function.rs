@@ -2,12 +2,12 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringArray, StructArray, new_empty_array};
 use arrow::buffer::OffsetBuffer;
 use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::{Result, internal_err};
+use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
@@ -90,7 +90,8 @@ impl StatementCatalog {
         let name =
             call.arguments.iter().flatten().fold(first.routine.path(), |name, argument| format!("{name} {argument}"));
         let (call, catalog, environment) = (call.clone(), self.clone(), Arc::clone(environment));
-        let function = UserFunction { name, call, place, candidates, catalog, environment, signature };
+        let function =
+            UserFunction { name, call, place, candidates, catalog, environment, signature, failures: Mutex::default() };
         let columns = names.into_iter().enumerate().map(|(position, name)| (name, RecordField::at(position))).collect();
         Ok(Some(Binding { function: Arc::new(function.into()), columns, types }))
     }
@@ -163,6 +164,8 @@ struct UserFunction {
     catalog: StatementCatalog,
     environment: Arc<Environment>,
     signature: Signature,
+    /// Errors by constant arguments. The optimizer repeats a failed call in every pass.
+    failures: Mutex<Vec<(Vec<ScalarValue>, SqlError)>>,
 }
 
 impl UserFunction {
@@ -268,7 +271,19 @@ impl ScalarUDFImpl for UserFunction {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        self.run(&args).map(ColumnarValue::Array).map_err(external)
+        let failures = || self.failures.lock().unwrap_or_else(PoisonError::into_inner);
+        let constant = |value: &ColumnarValue| match value {
+            ColumnarValue::Scalar(value) => Some(value.clone()),
+            ColumnarValue::Array(_) => None,
+        };
+        let constants = args.args.iter().map(constant).collect::<Option<Vec<_>>>().filter(|_| args.number_rows > 0);
+        if let Some((_, error)) = failures().iter().find(|(failed, _)| Some(failed) == constants.as_ref()) {
+            return Err(external(error.clone()));
+        }
+        self.run(&args).map(ColumnarValue::Array).map_err(|error| {
+            failures().extend(constants.map(|constants| (constants, error.clone())));
+            external(error)
+        })
     }
 }
 

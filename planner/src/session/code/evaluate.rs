@@ -17,7 +17,7 @@ use tracing::debug;
 
 use super::frame::{Frame, Record, Rows, Value};
 use super::host::collect;
-use super::state::{Cache, Compiled, changes_rows};
+use super::state::{Cache, Compiled, changes_rows, with_stack};
 use crate::error::SqlError;
 use crate::exec::code::callee::Declared;
 use crate::exec::code::datum::{Datum, Type, record_fields};
@@ -38,7 +38,7 @@ const EXPRESSIONS_MAX: usize = 4096;
 impl Session {
     /// Executes the statements of a text, and returns the result of the last one.
     pub(super) fn run_text<'a>(&'a mut self, text: &'a str) -> BoxFuture<'a, Result<Rows, SqlError>> {
-        Box::pin(async move {
+        with_stack(Box::pin(async move {
             debug!(depth = self.code.level.depth, "a routine runs a statement");
             let mut rows = Rows::default();
             for statement in self.parse(text)? {
@@ -48,7 +48,7 @@ impl Session {
                 self.code.cache = Cache::default();
             }
             Ok(rows)
-        })
+        }))
     }
 
     pub(super) async fn run_nested(&mut self, statement: &Statement) -> Result<Rows, SqlError> {

@@ -122,8 +122,8 @@ impl Session {
         self.code.source.is_some()
     }
 
-    /// Starts a plan. One with volatile functions runs to its end at once, since they need the transaction. `changed` is
-    /// the table whose rows the plan finds for an UPDATE or DELETE.
+    /// Starts a plan. One with volatile functions runs to its end at once, since they need the transaction.
+    /// `changed` is the table whose rows the plan finds for an UPDATE or DELETE.
     pub(in crate::session) async fn start_plan(
         &mut self,
         plan: Arc<dyn ExecutionPlan>,

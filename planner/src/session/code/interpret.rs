@@ -10,7 +10,7 @@ use futures::future::BoxFuture;
 
 use super::frame::{Frame, Record, Rows, Value, Variable};
 use super::raise::{caught, diagnostic};
-use super::state::Cache;
+use super::state::{Cache, with_stack};
 use crate::error::SqlError;
 use crate::exec::code::callee::Declared;
 use crate::exec::code::datum::Datum;
@@ -127,7 +127,7 @@ impl Session {
     }
 
     fn run_lines<'a>(&'a mut self, frame: &'a mut Frame, lines: &'a [Line]) -> BoxFuture<'a, Result<Flow, SqlError>> {
-        Box::pin(async move {
+        with_stack(Box::pin(async move {
             // A loop without statements of SQL would never yield or end.
             tokio::task::coop::consume_budget().await;
             check(&self.code.cancel())?;
@@ -141,7 +141,7 @@ impl Session {
                 }
             }
             Ok(Flow::Next)
-        })
+        }))
     }
 
     async fn run_step(&mut self, frame: &mut Frame, step: &Step) -> Result<Flow, SqlError> {

@@ -11,7 +11,7 @@ use meridian_proto::SqlType;
 
 use super::frame::{Frame, Rows, Value, within};
 use super::interpret::Flow;
-use super::state::Body;
+use super::state::{Body, with_stack};
 use crate::error::SqlError;
 use crate::exec::actor::role_name;
 use crate::exec::catalog::StatementCatalog;
@@ -172,11 +172,11 @@ impl Session {
         calls: Calls<'a>,
         may_commit: bool,
     ) -> BoxFuture<'a, Result<Results, SqlError>> {
-        Box::pin(async move {
+        with_stack(Box::pin(async move {
             let suspended = self.suspend(may_commit)?;
             let result = self.call_each(calls).await;
             self.resume(suspended, result).await
-        })
+        }))
     }
 
     async fn call_each(&mut self, Calls { candidate, arguments, count }: Calls<'_>) -> Result<Results, SqlError> {

@@ -4,13 +4,14 @@
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, SetExpr, visit_expressions_mut};
+use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, SetExpr};
 
 use super::frame::Rows;
 use crate::error::SqlError;
 use crate::session::Session;
 use crate::sql::change::parameter_number;
 use crate::sql::syntax::{parse_expression, parse_query_text};
+use crate::sql::walk::visit_expressions_mut;
 
 const OF_CONSTANTS: [&str; 7] = [
     "create_hypertable",

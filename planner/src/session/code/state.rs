@@ -9,6 +9,7 @@ use arrow::datatypes::SchemaRef;
 use datafusion::catalog::TableProvider;
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::scalar::ScalarValue;
+use futures::future::BoxFuture;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::{NodeId, TableId};
@@ -28,8 +29,10 @@ use crate::sql::code::program::{Program, Sql};
 use crate::sql::code::template::Hole;
 use crate::sql::statement::Statement;
 
-/// Deepest nesting of calls and triggers. Each level plans and runs statements on the same stack.
+/// Deepest nesting of calls and triggers. Each level holds a plan and its stack.
 const DEPTH_MAX: usize = 50;
+/// Free stack for each statement of a routine. The limits of statements are made for the 32 MiB of a node's threads.
+const STACK_BYTES_MIN: usize = 26 << 20;
 
 pub(in crate::session) struct Code {
     pub(super) host: Arc<SessionHost>,
@@ -269,4 +272,11 @@ impl Session {
 
 pub(super) fn changes_rows(statement: &Statement) -> bool {
     matches!(statement, Statement::Insert(_) | Statement::Change(_) | Statement::Merge(_) | Statement::Steps(_))
+}
+
+/// Polls a future on a new stack when nested code has used much of the current one.
+pub(super) fn with_stack<'a, T: 'a>(mut work: BoxFuture<'a, T>) -> BoxFuture<'a, T> {
+    Box::pin(std::future::poll_fn(move |context| {
+        stacker::maybe_grow(STACK_BYTES_MIN, 2 * STACK_BYTES_MIN, || work.as_mut().poll(context))
+    }))
 }

@@ -417,18 +417,28 @@ impl KeeperCode {
         }
         Ok(())
     }
-
-    /// Notes the columns that the action of a foreign key sets.
-    pub(in crate::session) fn note_columns(&mut self, table: &Table, positions: &[usize]) {
-        if let Some(firing) = self.session.as_mut().and_then(|session| session.code.running.firing.as_mut()) {
-            firing
-                .set_columns
-                .extend(positions.iter().map(|position| (table.id, table.schema.columns[*position].name.clone())));
-        }
-    }
 }
 
 impl Keeper {
+    /// Like [`Self::fire_before`], for the action of a foreign key over the columns at `positions`. PostgreSQL's
+    /// actions are triggers themselves, which scripts tell by `pg_trigger_depth`.
+    pub(in crate::session) async fn fire_for_action(
+        &mut self,
+        table: &Arc<Table>,
+        positions: &[usize],
+        (gone, come): (RecordBatch, RecordBatch),
+        moment: &Moment,
+    ) -> Result<Passed, SqlError> {
+        if let Some(session) = &mut self.code.session {
+            let names = positions.iter().map(|position| (table.id, table.schema.columns[*position].name.clone()));
+            session.firing()?.set_columns.extend(names);
+            session.code.level.trigger_depth += 1;
+        }
+        let passed = self.fire_before(table, gone, come, moment).await;
+        self.code.session.iter_mut().for_each(|session| session.code.level.trigger_depth -= 1);
+        passed
+    }
+
     /// Fires the BEFORE triggers for rows that were read at `moment`, and are about to be replaced or deleted.
     pub(in crate::session) fn fire_before<'a>(
         &'a mut self,

@@ -344,8 +344,8 @@ impl Keeper {
                 &self.environment.format,
             ));
         }
-        self.code.note_columns(other, &reference.positions);
-        let (_, pointing, changed) = self.fire_before(other, pointing, changed, &now.moment).await?;
+        let (_, pointing, changed) =
+            self.fire_for_action(other, &reference.positions, (pointing, changed), &now.moment).await?;
         self.replace(other, &pointing, &changed, &now.moment, false).await?;
         self.replaced.iter_mut().try_for_each(|replaced| replaced.note(other, &pointing, changed.num_rows() > 0))?;
         self.command.0 += 1;

@@ -5,7 +5,7 @@
 use std::ops::{ControlFlow, Range};
 use std::sync::{Arc, Mutex, PoisonError};
 
-use datafusion::logical_expr::ScalarUDF;
+use datafusion::logical_expr::{ScalarUDF, Volatility};
 use datafusion::sql::sqlparser::ast::{
     self, Expr, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, SelectItem, TableAlias,
     TableFactor, VisitMut, VisitorMut,
@@ -21,7 +21,7 @@ use crate::sql::hypertable::{argument_expr, argument_name};
 use crate::sql::names::{HIDDEN, name_select};
 use crate::sql::statement::Name;
 use crate::sql::tokens::{Cursor, offset_of, tokenize};
-use crate::sql::walk::{Walk, WalkMut};
+use crate::sql::walk::{Walk, WalkMut, visit_expressions};
 
 /// A call without the values of its arguments.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -72,6 +72,11 @@ impl Bound {
         self.0.lock().unwrap_or_else(PoisonError::into_inner).get(place).cloned()
     }
 
+    pub(crate) fn volatile(&self) -> Vec<Arc<ScalarUDF>> {
+        let all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        all.iter().filter(|function| function.signature().volatility == Volatility::Volatile).cloned().collect()
+    }
+
     fn call(&self, function: &Arc<ScalarUDF>, arguments: Vec<Expr>) -> Expr {
         let mut all = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         // Equal calls keep equal texts, which GROUP BY and DISTINCT ON rely on.
@@ -119,6 +124,13 @@ impl Binder<'_> {
         {
             *expr = value;
         }
+        if let Expr::CompoundFieldAccess { root, access_chain } = &*expr
+            && matches!(root.as_ref(), Expr::Nested(call) if is_bound(call))
+            && matches!(access_chain.first(), Some(ast::AccessExpr::Dot(_)))
+        {
+            return Err(SqlError::unsupported("a field of a function's row cannot be selected here")
+                .with_hint("Call the function in FROM."));
+        }
         Ok(())
     }
 
@@ -140,8 +152,13 @@ impl Binder<'_> {
             expr,
             alias: Ident::with_quote('"', name.unwrap_or_else(|| identifier(&alias.name))),
         };
+        let lateral = visit_expressions(arguments, |expr| match expr {
+            Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+            _ => ControlFlow::Continue(()),
+        })
+        .is_break();
         let query = select("SELECT 1", None, |select| select.projection = columns.into_iter().map(item).collect())?;
-        *table = TableFactor::Derived { lateral: true, subquery: Box::new(query), alias: Some(alias), sample: None };
+        *table = TableFactor::Derived { lateral, subquery: Box::new(query), alias: Some(alias), sample: None };
         Ok(())
     }
 }
@@ -162,6 +179,11 @@ impl VisitorMut for Binder<'_> {
     fn post_visit_table_factor(&mut self, table: &mut TableFactor) -> ControlFlow<Self::Break> {
         self.table(table).map_err(Box::new).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
+}
+
+/// Whether an expression is the call of a user's function, after [`Bound::rewrite`].
+pub(crate) fn is_bound(expr: &Expr) -> bool {
+    matches!(expr, Expr::Function(call) if call.name.to_string().strip_prefix(HIDDEN).is_some_and(|place| place.parse::<usize>().is_ok()))
 }
 
 /// Whether a tree calls a function with such a name.

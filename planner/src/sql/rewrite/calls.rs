@@ -12,6 +12,7 @@ use super::super::calls::Callable;
 use super::super::functions::series_list::SERIES_LIST;
 use super::{call, cast, number, unwrap_number, value};
 use crate::error::SqlError;
+use crate::sql::code::calls::is_bound;
 use crate::sql::walk::visit_expressions;
 
 /// Names of `time_bucket`'s arguments, in the order of its longest form.
@@ -189,6 +190,7 @@ pub(super) fn series_of_columns(table: &mut TableFactor) {
     let TableFactor::Table { name, alias, args: Some(args), with_ordinality, .. } = table else { return };
     let names_columns = visit_expressions(&args.args, |expr| match expr {
         Expr::Identifier(_) | Expr::CompoundIdentifier(_) => ControlFlow::Break(()),
+        call if is_bound(call) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     });
     if names_columns.is_continue() || function_name(name).is_none_or(|name| name != SERIES) {

@@ -10,7 +10,7 @@
 --! SELECT count(*), min(v), max(v) FROM m --> 30|1|1
 --! SELECT sum((result ->> 'count')::int), count(DISTINCT node_name) = (SELECT count(*) FROM timescaledb_information.data_nodes) FROM distributed_exec('SELECT count(*) FROM m') --> 30|t
 --! SELECT DISTINCT sqlstate, error FROM distributed_exec('SELECT 1 / 0') --> 22012|division by zero
---! SELECT DISTINCT e.node_name = n.node_name, status FROM timescaledb_information.data_nodes n, distributed_exec('SELECT 1', ARRAY[n.node_name]) e --> t|SELECT 1
+--! SELECT DISTINCT e.node_name = n.node_name, status FROM timescaledb_information.data_nodes n, distributed_exec('SELECT 1', string_to_array(n.node_name, ',')) e --> t|SELECT 1
 --! CALL distributed_exec('UPDATE m SET v = 5 / (device - 7)') --> error 22012
 --! SELECT sum(v) FROM m --> 30
 --! CALL distributed_exec('SELECT 1', node_list => '{nobody}') --> error 42704

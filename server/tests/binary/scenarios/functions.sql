@@ -43,6 +43,8 @@ INSERT INTO log VALUES (note(5)); -- fails
 INSERT INTO log SELECT note(n + 10) + 10 FROM log;
 UPDATE m SET v = note(40) WHERE v IS NULL;
 SELECT CASE WHEN n = 1 THEN note(50) END FROM log;
+SELECT count(*) FROM (SELECT note(n + 100) FROM log) unread;
+SELECT * FROM generate_series(1, note(3)) g FULL JOIN upto(2) u ON g = u;
 SELECT * FROM log;
 BEGIN;
 DELETE FROM m WHERE v = 10;

@@ -25,7 +25,7 @@ DO $$ DECLARE r record; w t%ROWTYPE; n int; BEGIN SELECT * INTO STRICT w FROM t 
 DO $$ DECLARE n int; BEGIN SELECT id INTO STRICT n FROM t; END $$; -- fails
 DO $$ DECLARE id int; BEGIN PERFORM 1 FROM t WHERE id = 1; END $$; -- fails
 DO $$ BEGIN SELECT 1; END $$; -- fails
-CREATE FUNCTION counted(relation regclass, above int) RETURNS TABLE(label text, n bigint) LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN EXECUTE format('SELECT count(*) FROM %s WHERE id > $1', relation) INTO n USING above; label := relation; RETURN NEXT; FOR r IN SELECT * FROM t WHERE id <= above LOOP label := to_jsonb(r) ->> 'name' || r::text; RETURN NEXT; END LOOP; RETURN QUERY SELECT name AS label, count(*) AS n FROM t GROUP BY label ORDER BY n; END $$;
+CREATE FUNCTION counted(relation regclass, above int) RETURNS TABLE(label text, n bigint) LANGUAGE plpgsql AS $$ DECLARE r record; BEGIN EXECUTE format('SELECT count(*) FROM %s WHERE id > $1', relation) INTO n USING above; label := 'all of ' || relation; RETURN NEXT; FOR r IN SELECT * FROM t WHERE id <= above LOOP label := to_jsonb(r) ->> 'name' || r::text; RETURN NEXT; END LOOP; RETURN QUERY SELECT name AS label, count(*) AS n FROM t GROUP BY label ORDER BY n; END $$;
 SELECT * FROM counted('t', 1);
 SELECT * FROM counted('nothing', 1); -- fails
 CREATE FUNCTION pair(name text) RETURNS t LANGUAGE plpgsql AS $$ BEGIN RETURN ROW(1, name); END $$;
