@@ -157,7 +157,11 @@ impl Session {
         let id = self.convert(arguments.remove(0), &SqlType::Int4.into())?;
         let job = catalog.own_job(id.as_integer(), "run")?;
         if job.action.is_none() {
-            return self.run_text(&call_of(&job, &catalog.view).0).await.map(drop);
+            // A policy gets no transaction around it, but the argument may have opened one.
+            let running = std::mem::take(&mut self.code.running);
+            let result = self.run_text(&call_of(&job, &catalog.view).0).await;
+            self.code.running = running;
+            return result.map(drop);
         }
         let candidate = Candidate { callee: catalog.job_routine(&job.procedure)?, places: vec![0, 1] };
         let config = Datum::text(Some(job.config.as_str()).filter(|config| !config.is_empty()));

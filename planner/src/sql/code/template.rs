@@ -201,7 +201,7 @@ impl Finder<'_> {
     /// Visits a part ahead of its turn, with columns that only this part sees.
     fn visit_with(&mut self, part: &impl Visit, columns: Vec<String>) -> ControlFlow<String> {
         self.visible.push(columns);
-        part.visit(self)?;
+        part.walk(self)?;
         self.visible.pop();
         ControlFlow::Continue(())
     }
