@@ -6,18 +6,21 @@ use datafusion::common::Result;
 use datafusion::physical_plan::ExecutionPlan;
 
 pub(crate) mod choose_leaf;
+mod cte_schemas;
 pub(crate) mod first_rows;
 pub(crate) mod merge_sorted;
 pub(crate) mod push_down;
 pub(crate) mod top_buckets;
+mod window_order;
 
 /// Applies all rules. `leaves` allows operators and leaves of our own in place of DataFusion's and the plain scan.
 pub(crate) fn distribute(plan: Arc<dyn ExecutionPlan>, leaves: bool) -> Result<Arc<dyn ExecutionPlan>> {
+    let plan = cte_schemas::relabel(plan)?;
     let plan = if leaves { first_rows::first_rows(plan)? } else { plan };
     after_push_down(push_down::push_down(plan)?)
 }
 
 /// Applies the rules that depend on the operators within fragments.
 pub(crate) fn after_push_down(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
-    merge_sorted::merge_sorted(top_buckets::top_buckets(plan)?)
+    window_order::restore(merge_sorted::merge_sorted(top_buckets::top_buckets(plan)?)?)
 }
