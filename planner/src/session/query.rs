@@ -20,6 +20,7 @@ use super::columns::text_column;
 use super::parameter::texts;
 use super::temporary::Temporary;
 use super::transaction::{Moment, meta_deadline};
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::catalog::{Overlay, StatementCatalog};
 use crate::exec::explain::{Measured, explain_json, explain_text};
@@ -155,6 +156,17 @@ impl Session {
         known: &[Option<SqlType>],
     ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
         self.describing(|session, catalog| analyse(&session.planning(catalog), query, known)).await
+    }
+
+    /// The parameters, counted from 0, that a query compares with OIDs. Drivers look up an unknown type by
+    /// `WHERE oid = $1`, and some send the value only as an `oid`.
+    pub(crate) fn oid_parameters(&self, query: &Query) -> Result<Vec<usize>, SqlError> {
+        let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
+        let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
+        let tree = query.tree()?;
+        let mut fields = self.planning(&catalog).query(&tree, &[])?.get_parameter_fields()?;
+        fields.retain(|_, field| field.as_deref().and_then(CatalogType::of_field) == Some(CatalogType::Oid));
+        Ok(fields.keys().filter_map(|name| name.strip_prefix('$')?.parse::<usize>().ok()?.checked_sub(1)).collect())
     }
 
     /// Analyses a statement. This node's catalog may lag behind another gateway's DDL, so errors are confirmed.

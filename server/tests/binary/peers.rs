@@ -74,8 +74,9 @@ async fn blockers_and_exported_snapshots_are_known_on_other_nodes() {
     let cluster = Cluster::start(2, 1);
     let (here, there) = pair(&cluster).await;
     here.run("CREATE TABLE t (v int); INSERT INTO t VALUES (1)").await;
-    let blocked = "SELECT pg_blocking_pids(pid) FROM pg_stat_activity WHERE cardinality(pg_blocking_pids(pid)) > 0";
-    let holder = here.one("SELECT ARRAY[pg_backend_pid()]").await;
+    let blocked =
+        "SELECT b.pid FROM pg_stat_activity a JOIN pg_stat_activity b ON b.pid = ANY (pg_blocking_pids(a.pid))";
+    let holder = here.one("SELECT pg_backend_pid()").await;
     for statement in ["UPDATE t SET v = v + 1", "SELECT pg_advisory_xact_lock(1)"] {
         here.run(&format!("BEGIN; {statement}")).await;
         tokio::join!(there.run(statement), async {

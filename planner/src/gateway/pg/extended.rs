@@ -10,6 +10,7 @@ use std::mem;
 
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
+use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
 use super::backend;
@@ -24,9 +25,10 @@ use super::recode::is_text;
 use super::rows::{RowSource, resolve_formats};
 use super::{copy_in, copy_out};
 use crate::activity::shown_part;
+use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::outcome::{Outcome, OutputColumn};
-use crate::session::{Prepared, TransactionStatus};
+use crate::session::{Prepared, Session, TransactionStatus};
 use crate::sql::Statement;
 
 impl Connection<'_> {
@@ -50,7 +52,7 @@ impl Connection<'_> {
                 Some(running.guard(self.wire, self.session.prepare(statement, &known)).await?)
             }
         };
-        let oids = with_catalog_types(oids, prepared.as_ref());
+        let oids = with_catalog_types(oids, prepared.as_ref(), sql, &self.session);
         self.keep(&name, held);
         self.save(name, Saved { prepared, oids, shown: shown_part(sql).into() })?;
         backend::parse_complete(self.wire.output());
@@ -323,9 +325,16 @@ const TEXT_OID: u32 = 25;
 const UNKNOWN_OID: u32 = 705;
 
 /// Adds types that follow from casts in the statement to the declared ones.
-fn with_catalog_types(mut oids: Vec<u32>, prepared: Option<&Prepared>) -> Vec<u32> {
-    let Some(Statement::Query(query)) = prepared.map(|prepared| &prepared.statement) else { return oids };
-    for (index, catalog_type) in query.catalog_parameters() {
+fn with_catalog_types(mut oids: Vec<u32>, prepared: Option<&Prepared>, sql: &str, session: &Session) -> Vec<u32> {
+    let Some(Prepared { statement: Statement::Query(query), parameters, .. }) = prepared else { return oids };
+    let mut found = query.catalog_parameters();
+    // The search plans the query again, so it is left out where no catalog is named.
+    if parameters.contains(&SqlType::Int8) && sql.contains("pg_") {
+        let mut compared = session.oid_parameters(query).unwrap_or_default();
+        compared.retain(|index| parameters.get(*index) == Some(&SqlType::Int8));
+        found.extend(compared.into_iter().map(|index| (index, CatalogType::Oid)));
+    }
+    for (index, catalog_type) in found {
         if oids.len() <= index {
             oids.resize(index + 1, 0);
         }
