@@ -74,7 +74,7 @@ impl CatalogView {
         self.chunks_by_id.get(&id)
     }
 
-    /// Chunks that are new or differ from those of `older`, dropped ones included. Shared parts of the views are skipped.
+    /// Chunks that are new or differ from those of `older`, dropped ones included. Shared subtrees are skipped.
     pub fn changed_chunks<'a>(&'a self, older: &'a Self) -> impl Iterator<Item = &'a Arc<Chunk>> {
         let differences = older.chunks_by_id.diff(&self.chunks_by_id).chain(older.dropping.diff(&self.dropping));
         differences.filter_map(|difference| match difference {
