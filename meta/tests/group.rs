@@ -564,7 +564,7 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
     let mut raw = lab.raw(0);
     let report =
         wire::NodeReport { node: id.0, incarnation: 1, disk_free_bytes: 7, disk_used_bytes: 3, ..Default::default() };
-    sender.send(report).await.unwrap();
+    sender.send(report.clone()).await.unwrap();
     let mut orders = raw.report(ReceiverStream::new(receiver)).await.unwrap().into_inner();
     let order = orders.message().await.unwrap().unwrap();
     assert!(matches!(order.order, Some(wire::node_order::Order::Noted(_))));
@@ -587,7 +587,22 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
     assert_eq!(refused, "the folder belongs to node \"dn1\", this process was started as \"dn7\"");
     let stranger = wire::JoinRequest { node_id: 99, ..back };
     assert_eq!(client.join(stranger, deadline()).await.unwrap_err().sqlstate(), "42704");
-    assert_eq!(client.join(request, deadline()).await.unwrap_err().sqlstate(), "42710");
+    let heartbeats = async {
+        while sender.send(report.clone()).await.is_ok() && orders.message().await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(20)).await;
+        }
+    };
+    let twin = async {
+        until("live with heartbeats", || async { state() == Some(NodeState::Live) }).await;
+        client.join(request.clone(), deadline()).await
+    };
+    tokio::select! {
+        joined = twin => assert_eq!(joined.unwrap_err().sqlstate(), "42710"),
+        () = heartbeats => panic!("the leader takes no heartbeats"),
+    }
+    // Once the node is silent, one with an empty folder takes its name.
+    until("dead again", || async { state() == Some(NodeState::Dead) }).await;
+    assert_eq!(client.join(request, deadline()).await.unwrap().node, id.0 + 1);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

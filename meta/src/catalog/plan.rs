@@ -173,20 +173,26 @@ impl Planner<'_> {
         }
     }
 
-    /// Places the chunks of a table without a space key, each like a slot.
+    /// Places the chunks of a table without a space key, each like a slot. Chunks that were moved by hand stay.
     fn place_chunks(&self, group: &PlacementGroup, chunks: &[&Arc<Chunk>]) -> Placement {
-        let current: Placement = chunks.iter().map(|chunk| chunk.wanted.clone()).collect();
+        let current: Placement =
+            chunks.iter().filter(|chunk| chunk.operation.is_none()).map(|chunk| chunk.wanted.clone()).collect();
         let mut problem = self.problem(group, &current);
         // New chunks go to the nodes in turn, whatever their shards.
         problem.candidates.iter_mut().for_each(|candidate| candidate.weight = 1);
         let mut counts: BTreeMap<NodeId, usize> = problem.candidates.iter().map(|of| (of.node, 0)).collect();
-        for node in chunks.iter().filter(|chunk| chunk.operation.is_none()).flat_map(|chunk| &chunk.wanted) {
+        for node in current.iter().flatten() {
             counts.entry(*node).and_modify(|count| *count += 1);
         }
         let (least, most) = (counts.values().min().unwrap_or(&0), counts.values().max().unwrap_or(&0));
         let has_zones = problem.copies > 1 && problem.candidates.iter().any(|candidate| candidate.zone.is_some());
         problem.may_move &= has_zones || most - least > UNEVEN_CHUNKS_MAX;
-        place(&problem, &current)
+        let mut placed = place(&problem, &current).into_iter();
+        let home = |chunk: &&Arc<Chunk>| match chunk.operation {
+            Some(_) => chunk.wanted.clone(),
+            None => placed.next().unwrap_or_default(),
+        };
+        chunks.iter().map(home).collect()
     }
 
     fn plan_chunk(&mut self, group: &PlacementGroup, chunk: &Arc<Chunk>, home: &[NodeId], copies: usize) {
@@ -230,6 +236,11 @@ impl Planner<'_> {
         self.catalog.add_spare_copies(group, &mut target, copies, chunk.slot);
         // Without a better node, a copy stays on a draining one, or waits for a lost one.
         fill(&mut target, copies, chunk.in_sync.iter().chain(&chunk.wanted).filter(|node| group.is_attached(**node)));
+        if target.len() < copies {
+            // A detached node keeps its copy while its successor is down. Only a forced detach has no successor.
+            let attached = self.catalog.data_nodes().filter(|node| group.is_attached(node.id)).count();
+            fill(&mut target, copies.min(attached), chunk.in_sync.iter());
+        }
         if target.is_empty() { chunk.wanted.clone() } else { target }
     }
 

@@ -62,7 +62,7 @@ impl Lab {
     /// One step of the leader and of each primary. No such step may cost a chunk a copy that it needs.
     fn step(&mut self) {
         let plan = self.plan();
-        let lacking = plan.health.under_replicated;
+        let before = self.catalog.clone();
         plan.into_commands().into_iter().for_each(|command| drop(self.place(command).unwrap()));
         for chunk in self.catalog.chunks.clone().values() {
             let is_moved = chunk.wanted.iter().all(|node| chunk.in_sync.contains(node) && self.catalog.lives(*node));
@@ -73,7 +73,13 @@ impl Lab {
                 self.catalog.grant_proposals(chunk.primary, &proposals);
             }
         }
-        assert!(self.plan().health.under_replicated <= lacking);
+        for was in before.chunks() {
+            let group = &before.groups[&before.tables[&was.table].group];
+            let attached = before.data_nodes().filter(|node| group.is_attached(node.id)).count();
+            let needed = was.wanted.len().min(attached).min(usize::from(group.replication_factor));
+            let now = &self.catalog.chunks[&was.id];
+            assert!(self.catalog.sound_copies(now).count() >= needed.min(before.sound_copies(was).count()), "{now:?}");
+        }
     }
 
     fn settle(&mut self) {
@@ -142,6 +148,19 @@ fn a_new_node_fills_and_a_drained_one_empties() {
     lab.alter(A, NodeChange::Draining(true)).unwrap();
     lab.settle();
     lab.ok(Command::RemoveNode { node: A });
+}
+
+#[test]
+fn a_detached_node_keeps_its_copies_until_another_one_can_take_them() {
+    let mut lab = Lab::new(2).with("cpu", 2, 2, 1);
+    let spare = lab.add_data_node(3);
+    lab.lose(spare);
+    lab.change_table("cpu", TableChange::Detach(A)).unwrap();
+    lab.settle();
+    assert_eq!(lab.copies_on(A), 2);
+    lab.restart(spare, LogEnd::Whole);
+    lab.settle();
+    assert_eq!((lab.copies_on(A), lab.copies_on(spare)), (0, 2));
 }
 
 #[test]
