@@ -14,6 +14,8 @@ use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Materiali
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use datafusion::sql::sqlparser::ast::TableFactor;
 
+use super::keys::mark_jsonb_cases;
+
 /// Plans a relation as DataFusion does, without its dependencies. Each statement needs its own.
 #[derive(Debug, Default)]
 pub(super) struct IndependentRelations {
@@ -30,7 +32,7 @@ impl RelationPlanner for IndependentRelations {
         if self.is_passing.fetch_not(Ordering::Relaxed) {
             return Ok(RelationPlanning::Original(Box::new(relation)));
         }
-        let plan = forget(context.plan(relation)?)?.data;
+        let plan = forget(mark_jsonb_cases(context.plan(relation)?)?)?.data;
         Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, None))))
     }
 }

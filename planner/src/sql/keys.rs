@@ -5,6 +5,7 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions_aggregate::first_last::first_value;
 use datafusion::logical_expr::utils::grouping_set_to_exprlist;
@@ -16,6 +17,8 @@ use meridian_hyperfunctions::times::interval_order;
 use meridian_proto::SqlType;
 
 use super::functions::called;
+use super::functions::typed::typed;
+use super::retype::retype;
 
 pub(super) fn is_interval(data_type: &DataType) -> bool {
     matches!(data_type, DataType::Interval(_))
@@ -41,6 +44,24 @@ pub(super) fn is_jsonb(expr: &Expr, schema: &DFSchema) -> bool {
         | Expr::InList(_) => false,
         expr => expr.to_field(schema).is_ok_and(|(_, field)| SqlType::of_field(&field) == Some(SqlType::Jsonb)),
     }
+}
+
+/// Marks the columns of a subquery that are a CASE of jsonb. The query around it would take them for texts.
+pub(super) fn mark_jsonb_cases(plan: LogicalPlan) -> Result<LogicalPlan> {
+    retype(plan, |plan| {
+        let LogicalPlan::Projection(mut projection) = plan else { return Ok(Transformed::no(plan)) };
+        let mut changed = false;
+        for column in &mut projection.expr {
+            if let Expr::Alias(alias) = column
+                && matches!(*alias.expr, Expr::Case(_))
+                && is_jsonb(&alias.expr, projection.input.schema())
+            {
+                *alias.expr = typed(std::mem::take(alias.expr.as_mut()), SqlType::Jsonb);
+                changed = true;
+            }
+        }
+        Ok(Transformed::new_transformed(LogicalPlan::Projection(projection), changed))
+    })
 }
 
 /// Keys by which values of a type are compared.
@@ -170,6 +191,7 @@ fn group(aggregate: Aggregate) -> Result<LogicalPlan> {
         let Some(key) = key else { continue };
         let (key_name, value_name) = (format!("key_{index}"), format!("value_{index}"));
         let expr = group.clone().unalias();
+        let is_jsonb = key == Key::Jsonb;
         let key = key.of(expr.clone())?.alias(&key_name);
         keys.iter_mut().flat_map(places_of).filter(|place| **place == group).for_each(|place| *place = key.clone());
         aggr_expr.push(first_value(expr, vec![]).alias(&value_name));
@@ -180,6 +202,7 @@ fn group(aggregate: Aggregate) -> Result<LogicalPlan> {
             true => when(column(key_name).is_not_null(), column(value_name)).end()?,
             false => column(value_name),
         };
+        let value = if is_set && is_jsonb { typed(value, SqlType::Jsonb) } else { value };
         output[index] = value.alias_qualified(qualifier.cloned(), field.name());
     }
     let input = Arc::new(LogicalPlan::Aggregate(Aggregate::try_new(input, keys, aggr_expr)?));
