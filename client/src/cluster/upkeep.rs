@@ -144,7 +144,7 @@ impl Cluster {
                     since: since.0,
                     snapshot: snapshot.0,
                 };
-                self.invalidations(node, request, Instant::now() + SIZES_WAIT)
+                self.at_primary(node, chunks[0].id, self.invalidations(node, request, Instant::now() + SIZES_WAIT))
             });
             match try_join_all(asked).await {
                 Ok(answers) => return Ok(answers.into_iter().flat_map(|answer| answer.changes).collect()),

@@ -32,6 +32,21 @@ async fn primary_of(cluster: &Cluster, sql: &Sql, table: &str) -> usize {
     cluster.data.iter().position(|node| node.name() == name).unwrap()
 }
 
+/// Gives one chunk of a primary another backup, so that a failover spreads the chunks of one scan over two nodes.
+async fn move_one_backup(sql: &Sql, table: &str, primary: &str) {
+    let led = format!("table_name = '{table}' AND primary_node = '{primary}'");
+    for row in
+        sql.rows(&format!("SELECT chunk_name, in_sync FROM meridian_information.placement WHERE {led} LIMIT 1")).await
+    {
+        let (chunk, in_sync) = row.split_once('|').unwrap();
+        let mut nodes = ["dn1", "dn2", "dn3"];
+        nodes.sort_by_key(|node| (*node == primary, in_sync.contains(*node)));
+        let [target, source, _] = nodes;
+        let arguments = format!("'_timescaledb_internal.{chunk}', '{source}', '{target}'");
+        sql.run(&format!("CALL timescaledb_experimental.move_chunk({arguments})")).await;
+    }
+}
+
 #[tokio::test]
 async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
     let mut cluster = Cluster::start_with(1, 3, &FLAGS);
@@ -56,8 +71,9 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
     let read = || join_all(readers.iter().zip(queries).map(|(reader, query)| reader.rows(query)));
     let answers = read().await;
 
-    locker.run("BEGIN; SELECT * FROM keyed FOR UPDATE").await;
     let killed = primary_of(&cluster, &sql, "keyed").await;
+    move_one_backup(&sql, "still", cluster.data[killed].name()).await;
+    locker.run("BEGIN; SELECT * FROM keyed FOR UPDATE").await;
     cluster.data[killed].kill();
     assert_eq!(read().await, answers, "planned for the dead node");
     loader.wait_acknowledged(10).await;
