@@ -65,6 +65,8 @@ impl Inner {
         for (holder, transaction) in self.renewals.take_unknown(now) {
             if self.is_primary_of(holder)
                 && let Err(error) = self.abort_here(holder, transaction).await
+                // A question may overtake the stage of a transaction that is settled by now.
+                && !matches!(error, Refusal::OutcomeUnknown(_))
             {
                 debug!(%transaction, %holder, %error, "not aborted yet");
                 self.renewals.note_unknown(holder, transaction, now - SILENCE_MAX);

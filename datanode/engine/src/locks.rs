@@ -10,6 +10,8 @@ use meridian_proto::{ChunkId, TransactionId};
 const HASHES_MAX: usize = 1 << 23;
 /// Hashes in one chunk that never become a lock on the chunk. So a long COPY does not block a table that it refers to.
 const FEW_HASHES: usize = 4096;
+/// The hash that an insert without keys shares, so that a lock on the whole chunk waits for it.
+const NO_KEY: u64 = 0;
 
 /// The locks that a transaction asks for in one chunk.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -100,7 +102,9 @@ impl LockTable {
         takes_all: bool,
     ) -> Result<(), Vec<TransactionId>> {
         let of_chunk = self.presumed.iter().filter(|(presumed, holder)| *presumed == chunk && *holder != transaction);
-        let mut holders: Vec<TransactionId> = of_chunk.map(|(_, holder)| *holder).collect();
+        // A presumed lock stands for unknown keys and rows. An insert without keys conflicts with none of them.
+        let names_rows = takes_all || !wanted.exclusive.is_empty() || wanted.shared.iter().any(|hash| *hash != NO_KEY);
+        let mut holders: Vec<TransactionId> = of_chunk.filter(|_| names_rows).map(|(_, holder)| *holder).collect();
         let others = self.chunks.get(&chunk).into_iter().flatten().filter(|(holder, _)| **holder != transaction);
         holders.extend(others.filter(|(_, held)| takes_all || held.blocks(wanted)).map(|(holder, _)| *holder));
         if holders.is_empty() { Ok(()) } else { Err(holders) }
@@ -236,6 +240,7 @@ mod tests {
         table.presume(HashSet::from([(CHUNK, id(1))]));
         assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Err(vec![id(1)]));
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1]), now()), Ok(()));
+        assert_eq!(table.acquire(CHUNK, id(2), &shared(&[NO_KEY]), now()), Ok(()));
         assert!(table.keep_presumed(&HashSet::new()));
         table.release(id(1));
         assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Ok(()));

@@ -169,9 +169,7 @@ impl Keeper {
         for (chunk, _) in
             cancellable(&self.cancel, self.writes.by_chunk(table, &first, self.catalog.view.version())).await?
         {
-            // No key has this hash in practice, so only a lock on the whole chunk conflicts.
-            let lock = Lock { shared: vec![0], ..Lock::default() };
-            cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await?;
+            cancellable(&self.cancel, self.writes.announce(chunk, self.wait)).await?;
         }
         Ok(())
     }

@@ -47,6 +47,15 @@ async fn move_one_backup(sql: &Sql, table: &str, primary: &str) {
     }
 }
 
+/// Stages ten rows in the chunks of `still`.
+async fn insert_everywhere(sql: &Sql) {
+    for device in 0..10 {
+        sql.run(&format!("INSERT INTO still VALUES ('1970-01-01 01:00Z', {device}, 0)")).await;
+    }
+    // A read sends the rows that wait in the gateway.
+    sql.run("SELECT count(*) FROM still").await;
+}
+
 #[tokio::test]
 async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
     let mut cluster = Cluster::start_with(1, 3, &FLAGS);
@@ -74,9 +83,18 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
     let killed = primary_of(&cluster, &sql, "keyed").await;
     move_one_backup(&sql, "still", cluster.data[killed].name()).await;
     locker.run("BEGIN; SELECT * FROM keyed FOR UPDATE").await;
+    let inserters = [cluster.connect().await, cluster.connect().await];
+    for inserter in &inserters {
+        inserter.run("BEGIN").await;
+        insert_everywhere(inserter).await;
+    }
     cluster.data[killed].kill();
     assert_eq!(read().await, answers, "planned for the dead node");
     loader.wait_acknowledged(10).await;
+    // Inserts without keys neither wait for each other at the new primaries, nor have they lost anything.
+    join_all(inserters.iter().map(insert_everywhere)).await;
+    join_all(inserters.iter().map(|inserter| inserter.run("COMMIT"))).await;
+    assert_eq!(sql.rows("DELETE FROM still WHERE v = 0 RETURNING v").await.len(), 40);
     sql.run("UPDATE keyed SET v = 1").await;
     assert_eq!(locker.fail("UPDATE keyed SET v = 2; COMMIT").await.0, "40001", "the lock died with its primary");
     cluster.data[killed].restart();

@@ -49,6 +49,8 @@ pub enum LockWait {
 pub(super) struct Held {
     /// Time of the last grant in each chunk, and the catalog version then.
     chunks: BTreeMap<ChunkId, (Instant, CatalogVersion)>,
+    /// Chunks with a lock that only makes schema changes wait. Its loss is harmless: rows name their schema (R18).
+    announced: BTreeSet<ChunkId>,
     nodes: BTreeSet<NodeId>,
 }
 
@@ -123,6 +125,17 @@ impl Transaction {
         }
     }
 
+    /// Makes schema changes wait for this transaction, as if it had staged rows in the chunk.
+    pub async fn announce(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
+        let had_locks = self.has_locks_in(chunk);
+        // No key has this hash in practice, so only a lock on the whole chunk conflicts.
+        self.lock(chunk, Lock { shared: vec![0], ..Lock::default() }, Ts(0), wait).await?;
+        if !had_locks && self.held.chunks.remove(&chunk).is_some() {
+            self.held.announced.insert(chunk);
+        }
+        Ok(())
+    }
+
     pub(super) fn has_locks_in(&self, chunk: ChunkId) -> bool {
         self.held.chunks.contains_key(&chunk)
     }
@@ -130,7 +143,9 @@ impl Transaction {
     /// Whether the transaction has locks or staged rows in the chunk.
     #[must_use]
     pub fn has_used(&self, chunk: ChunkId) -> bool {
-        self.held.chunks.contains_key(&chunk) || self.core.participants().any(|participant| participant == chunk)
+        self.has_locks_in(chunk)
+            || self.held.announced.contains(&chunk)
+            || self.core.participants().any(|participant| participant == chunk)
     }
 
     /// Waits until no other transaction has locked the whole chunk. Nothing is locked.
