@@ -16,7 +16,7 @@ use crate::{Error, describe};
 
 /// A node counts as dead after two seconds. Brief faults end before or during the failover, long ones after it.
 const BRIEF_MS: Range<u64> = 0..2600;
-const LONG_MS: Range<u64> = 3000..4000;
+const LONG_MS: Range<u64> = 2600..3000;
 const CALM_MS: Range<u64> = 200..1000;
 /// The share of faults that are brief, after the first round.
 const BRIEF_SHARE: f64 = 0.3;
@@ -27,7 +27,7 @@ pub async fn run(settings: &Settings, lab: &mut Lab, clients: &Clients, faults: 
     let random = ChaCha8Rng::seed_from_u64(settings.seed);
     let mut striker = Striker { lab, clients, random, has_backups: settings.copies > 1, is_first_round: true };
     let mut nemeses = settings.nemeses.clone();
-    clients.wait_for_writes().await?;
+    clients.wait_for_writes(0).await?;
     loop {
         nemeses.shuffle(&mut striker.random);
         for &nemesis in &nemeses {
@@ -63,7 +63,7 @@ impl Striker<'_> {
         struck.map_err(|error| format!("during {title}: {}", describe(&error)))?;
         let after = |error: Error| Error::from(format!("after {title}: {}", describe(&error)));
         recovered.map_err(after)?;
-        self.clients.wait_for_writes().await.map_err(after)
+        self.clients.wait_for_writes(healed_us).await.map_err(after)
     }
 
     async fn pick_victims(&mut self, nemesis: Nemesis) -> Result<Vec<usize>, Error> {
@@ -110,7 +110,7 @@ impl Striker<'_> {
     async fn hold(&mut self) -> Result<(), Error> {
         let is_brief = !self.is_first_round && self.random.random_bool(BRIEF_SHARE);
         let (clients, must_write) = (self.clients, self.has_backups && !is_brief);
-        let written = async { if must_write { clients.wait_for_writes().await } else { Ok(()) } };
+        let written = async { if must_write { clients.wait_for_writes(clients.now_us()).await } else { Ok(()) } };
         tokio::join!(written, self.wait(if is_brief { BRIEF_MS } else { LONG_MS })).0
     }
 

@@ -17,7 +17,7 @@ pub struct Settings {
     /// Decides the faults, their victims and the clients' requests
     #[arg(long, default_value_t = 1)]
     pub seed: u64,
-    /// Most writes a second of each workload; half as many reads come on top
+    /// Writes a second that each workload aims at; half as many reads come on top
     #[arg(long, default_value_t = 40, value_parser = value_parser!(u32).range(1..))]
     pub rate: u32,
     /// Copies of each chunk

@@ -81,9 +81,8 @@ impl Clients {
         self.is_stopped.set(true);
     }
 
-    /// Waits until each workload has made a write that began after this call.
-    pub async fn wait_for_writes(&self) -> Result<(), Error> {
-        let since_us = self.now_us();
+    /// Waits until each workload has made a write that began at or after a time.
+    pub async fn wait_for_writes(&self, since_us: u64) -> Result<(), Error> {
         let ask = async || {
             let operations = self.operations.borrow();
             let recent = operations.iter().rev().take_while(|operation| operation.end_us >= since_us);
@@ -127,7 +126,7 @@ impl Clients {
                 session = Session::open(self.gateways[gateway]).await.ok();
                 continue;
             };
-            let next = Instant::now() + pause.mul_f64(random.random_range(0.5..1.5));
+            let next = Instant::now() + pause.mul_f64(random.random_range(0.0..2.0));
             // After an error, the end of the connection rolls back an open transaction.
             match self.pick(workload, number < WRITERS, open, &mut random).await {
                 Some(call) if self.perform(open, gateway, call.clone()).await.is_ok() => {}
@@ -188,7 +187,7 @@ async fn pick_move(session: &Session, random: &mut ChaCha8Rng) -> Option<Call> {
     Some(Call::Move { chunk: row[0].clone(), source: one_of(&row[1])?, target: one_of(&row[2])? })
 }
 
-/// The SQLSTATEs with this promise (R25), and that of a deadlock.
+/// The SQLSTATEs with this promise (R25), and those of a deadlock and of a refused move.
 fn is_surely_not_applied(error: &str) -> bool {
-    ["40001", "40P01", "53", "57P0"].iter().any(|code| error.starts_with(code))
+    ["40001", "53", "57P0", "40P01", "22023", "55006"].iter().any(|code| error.starts_with(code))
 }
