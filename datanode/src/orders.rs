@@ -124,13 +124,19 @@ impl Reporter {
         let mut client = self.cluster.meta.client(address);
         let call = client.report(ReceiverStream::new(receiver));
         let silence_max = SILENCE_MIN.max(self.heartbeat * SILENCE_HEARTBEATS);
-        let answer = tokio::time::timeout(SILENCE_MIN, call).await;
+        let answer = tokio::select! {
+            answer = tokio::time::timeout(SILENCE_MIN, call) => answer,
+            () = self.cluster.meta.find_successor(address) => return Ok(()),
+        };
         let mut orders = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
         let mut heartbeat = tokio::time::interval(self.heartbeat);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let mut heard = Instant::now();
         loop {
+            let is_overdue = heard.elapsed() > self.heartbeat * 3 / 2;
             tokio::select! {
+                // A new leader counts this node as dead unless it reports there soon.
+                () = self.cluster.meta.find_successor(address), if is_overdue => return Ok(()),
                 order = orders.message() => match order? {
                     Some(order) => {
                         heard = Instant::now();

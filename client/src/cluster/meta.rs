@@ -5,12 +5,15 @@ use std::future::Future;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
+use futures::StreamExt;
+use futures::future::BoxFuture;
+use futures::stream::FuturesUnordered;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::placement::PlacementCommand;
 use meridian_proto::replicas::Proposal;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, Ts, wire};
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
@@ -22,6 +25,8 @@ use super::data::SendError;
 const CALL_TIMEOUT: Duration = Duration::from_millis(1500);
 /// Longest timestamp call. Waiting statements share one call.
 const TIMESTAMP_TIMEOUT: Duration = Duration::from_secs(10);
+/// Pause before each question to the other members while the leader is silent. An election takes over a second.
+const SUCCESSOR_PAUSE: Duration = Duration::from_millis(250);
 const BACKOFF_MIN: Duration = Duration::from_millis(10);
 const BACKOFF_MAX: Duration = Duration::from_millis(200);
 
@@ -32,6 +37,8 @@ pub struct MetaClient(Arc<Inner>);
 struct Inner {
     channels: Channels,
     members: Mutex<Members>,
+    /// Address of the last member that answered as the leader.
+    confirmed: watch::Sender<String>,
     timestamps: Mutex<TimestampQueue>,
     proposals: Mutex<(u64, u64)>,
 }
@@ -68,6 +75,7 @@ impl MetaClient {
         Self(Arc::new(Inner {
             channels,
             members: Mutex::new(Members { addresses, leader: None, next: 0 }),
+            confirmed: watch::Sender::default(),
             timestamps: Mutex::default(),
             proposals: Mutex::new((producer, 0)),
         }))
@@ -319,6 +327,49 @@ impl MetaClient {
         }
     }
 
+    /// Asks the other members until one of them leads. A leader that is cut off or frozen closes no connection, so
+    /// its callers would otherwise wait for their timeouts.
+    pub fn find_successor<'a>(&'a self, silent: &'a str) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            tokio::time::sleep(SUCCESSOR_PAUSE).await;
+            let mut others = FuturesUnordered::new();
+            for address in self.addresses() {
+                if address != silent {
+                    others.push(self.wait_until_leading(address));
+                }
+            }
+            if others.next().await.is_none() {
+                std::future::pending::<()>().await;
+            }
+        })
+    }
+
+    async fn wait_until_leading(&self, address: String) {
+        loop {
+            // A timestamp needs a quorum, so a deposed leader gives none.
+            let answer = timed(CALL_TIMEOUT, self.client(&address).timestamp(wire::TimestampRequest {})).await;
+            if answer.is_ok_and(|response| response.get_ref().not_leader.is_none()) {
+                return self.confirm(address);
+            }
+            tokio::time::sleep(SUCCESSOR_PAUSE).await;
+        }
+    }
+
+    /// Waits until any call finds a new leader that is not at `address`.
+    pub(super) async fn wait_for_other_leader(&self, address: &str) {
+        let mut confirmed = self.0.confirmed.subscribe();
+        while confirmed.changed().await.is_ok() {
+            if *confirmed.borrow() != address {
+                return;
+            }
+        }
+    }
+
+    fn confirm(&self, leader: String) {
+        self.members().leader = Some(leader.clone());
+        self.0.confirmed.send_if_modified(|known| std::mem::replace(known, leader) != *known);
+    }
+
     /// Repeats a call until the leader answers it. `sent` of the error tells whether any attempt may have been applied.
     async fn at_leader<T, F, Fut>(&self, deadline: Instant, call_timeout: Duration, call: F) -> Result<T, SendError>
     where
@@ -334,9 +385,14 @@ impl MetaClient {
                 return Err(SendError { refusal: unavailable("no access node is known"), sent });
             };
             let call_deadline = deadline.min(Instant::now() + call_timeout);
-            match tokio::time::timeout_at(call_deadline, call(self.client(&address))).await {
+            let answer = tokio::select! {
+                biased;
+                answer = tokio::time::timeout_at(call_deadline, call(self.client(&address))) => answer.map_err(drop),
+                () = self.find_successor(&address) => Err(()),
+            };
+            match answer {
                 Ok(Ok(Answer::Done(value))) => {
-                    self.members().leader = Some(address);
+                    self.confirm(address);
                     return Ok(value);
                 }
                 Ok(Ok(Answer::NotLeader(leader))) => {
@@ -354,7 +410,7 @@ impl MetaClient {
                     }
                 }
                 // The call may have timed out before it was connected, but this cannot be told here.
-                Err(_) => {
+                Err(()) => {
                     self.forget_leader(&address);
                     sent = true;
                 }

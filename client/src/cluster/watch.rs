@@ -60,6 +60,7 @@ async fn follow(meta: MetaClient, sender: watch::Sender<Arc<CatalogView>>) {
         if let Some(address) = meta.pick_member() {
             tokio::select! {
                 () = follow_member(&meta, &address, &sender) => {}
+                () = meta.wait_for_other_leader(&address) => {}
                 () = sender.closed() => return,
             }
             meta.forget_leader(&address);
