@@ -8,6 +8,8 @@ SELECT format('%s no longer inherits from %s', rel, inhparent::regclass) FROM ta
 UNION ALL
 SELECT format('row security of %s is not copied', rel) FROM tables WHERE relrowsecurity
 UNION ALL
+SELECT format('table %s has no columns and is not copied', rel) FROM tables WHERE rel NOT IN (SELECT rel FROM columns)
+UNION ALL
 SELECT format('foreign table %s is not copied', rel) FROM relations WHERE relkind = 'f'
 UNION ALL
 SELECT format('rule %I of %s is not copied', rulename, rel)
