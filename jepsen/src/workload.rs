@@ -119,9 +119,9 @@ impl Clients {
             Workload::Moves => MOVE_PAUSE,
             _ => Duration::from_secs(WRITERS as u64) / self.settings.rate,
         };
-        let mut session = None;
+        let mut session: Option<Session> = None;
         while !self.is_stopped.get() {
-            let Some(open) = &session else {
+            let Some(open) = session.as_ref().filter(|open| !open.client.is_closed()) else {
                 sleep(RECONNECT_PAUSE).await;
                 session = Session::open(self.gateways[gateway]).await.ok();
                 continue;

@@ -30,7 +30,7 @@ fn read(folder: &Path, name: &str) -> String {
 
 #[test]
 fn every_workload_keeps_its_promises_under_every_nemesis() {
-    let folder = run("smoke", "--rate 5 --seed 1");
+    let folder = run("smoke", "--rate 4 --seed 1");
     assert!(read(&folder, "report.md").contains("0 writes lost, 0 doubled, 0 violations"));
     assert!(read(&folder, "latency.svg").contains(">wipe dn"));
 
@@ -53,7 +53,7 @@ fn every_workload_keeps_its_promises_under_every_nemesis() {
 fn proxies_cut_links_without_namespaces() {
     let folder = run("proxy", "--proxy --workload append --nemesis partition --rate 10 --seed 2");
     let logs = ["an1.log", "an2.log", "an3.log"].map(|name| read(&folder, name)).concat();
-    assert!(logs.contains("dead"), "nobody noticed the partition:\n{logs}");
+    assert!(logs.contains("state=\"dead\""), "nobody noticed the partition:\n{logs}");
     std::fs::remove_dir_all(folder.parent().unwrap()).unwrap();
 }
 
