@@ -493,7 +493,9 @@ impl<'a> Planning<'a> {
         };
         let named = plan.schema().columns().into_iter().zip(&view.columns);
         let named: Vec<Expr> = named.map(|(column, name)| Expr::Column(column).alias(name)).collect();
-        let plan = LogicalPlanBuilder::from(plan).project(named)?.build()?;
+        let plan = LogicalPlanBuilder::from(plan).project(named)?;
+        // DataFusion drops the order of a relation in FROM unless a limit follows. The optimizer removes this one.
+        let plan = if query.order_by.is_some() { plan.limit(0, None)? } else { plan }.build()?;
         Ok(provider_as_source(Arc::new(ViewTable::new(plan, None))))
     }
 
