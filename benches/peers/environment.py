@@ -7,7 +7,7 @@ import sys
 import venv
 
 ROOT = pathlib.Path(__file__).resolve().parents[2]
-RELEASE = ROOT / "target" / "release"
+RELEASE = pathlib.Path(os.environ.get("CARGO_TARGET_DIR", ROOT / "target")) / "release"
 FOLDER = ROOT / "target" / "peers"
 REQUIREMENTS = pathlib.Path(__file__).with_name("requirements.txt")
 
