@@ -127,7 +127,7 @@ impl Session {
         unnamed: Option<&Prepared>,
         bound: &Bound<'_>,
     ) -> Result<bool, BadParameter> {
-        let prepared = if name.is_empty() { unnamed } else { self.prepared.get(name) };
+        let prepared = if name.is_empty() { unnamed } else { self.prepared.get(name).map(|(prepared, _)| prepared) };
         if let Some(Prepared { statement: Statement::Insert(insert), parameters, .. }) = prepared
             && parameters.len() == bound.values.len()
             && let Some(values) = values_for_run(insert)
