@@ -175,6 +175,7 @@ async fn a_data_node_is_removed_only_when_it_is_empty() {
     cluster.add_data("dn3", &[]);
     cluster.wait_ready();
     let id = node_id(&cluster, "dn3").to_string();
+    assert_eq!(meridian(&["node", "drain", &id, "--cluster", &address]).code, Some(0));
     let removed = meridian(&["node", "remove", &id, "--cluster", &address]);
     assert_eq!(removed.code, Some(0), "{removed:?}");
     let names: Vec<_> = status(&cluster)["nodes"].as_array().unwrap().iter().map(|n| n["name"].clone()).collect();
