@@ -143,10 +143,13 @@ impl Session {
     ) -> Result<(StatementCatalog, Vec<Datum>), SqlError> {
         let cancel = self.code.cancel();
         self.end_run(false).await?;
-        let catalog = self.catalog_now(&cancel).await?;
-        let Some(query) = &call.arguments else { return Ok((catalog, Vec::new())) };
-        let outcome = self.select(&Query::of_tree(Arc::clone(query)), parameters, &cancel).await?;
-        Ok((catalog, self.rows_of_outcome(outcome).await?.record(0).values))
+        let mut values = Vec::new();
+        if let Some(query) = &call.arguments {
+            let outcome = self.select(&Query::of_tree(Arc::clone(query)), parameters, &cancel).await?;
+            values = self.rows_of_outcome(outcome).await?.record(0).values;
+        }
+        // An argument such as `add_job(...)` may have changed the catalog.
+        Ok((self.catalog_now(&cancel).await?, values))
     }
 
     /// Runs a job now, in this session. As in TimescaleDB, its statistics do not count this.
