@@ -78,7 +78,7 @@ impl Session {
                     (read.schema.as_deref() != Some(namespace))
                         .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
                 })?;
-                self.qualify_calls(&mut query, catalog);
+                catalog.qualify_calls(&mut query, &self.planning(catalog));
                 ObjectKind::View(self.view(&query, columns).await?)
             }
             NewObject::Sequence { sequence, owner } => {

@@ -43,7 +43,7 @@ impl Session {
         }
         let mut trigger = Trigger { table: table.id, function: callee.oid, ..create.trigger.clone() };
         trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
-        trigger.condition.iter_mut().for_each(|text| self.qualify_calls(text, catalog));
+        trigger.condition.iter_mut().for_each(|text| catalog.qualify_calls(text, &self.planning(catalog)));
         self.check_condition(&trigger, &table, catalog).await?;
         self.wait_for_writers(&table).await?;
         match find(catalog, &table, &trigger.name) {

@@ -15,22 +15,23 @@ use crate::exec::code::lookup::definition_of;
 use crate::session::Session;
 use crate::sql::code::calls::calls_in;
 use crate::sql::code::qualified;
+use crate::sql::plan::Planning;
 use crate::sql::statement::Name;
 
-impl Session {
+impl StatementCatalog {
     /// Adds the schema to the users' functions that a text calls, so that it means the same under any search path.
-    pub(in crate::session) fn qualify_calls(&self, text: &mut String, catalog: &StatementCatalog) {
+    pub(in crate::session) fn qualify_calls(&self, text: &mut String, planning: &Planning) {
         for (range, name) in calls_in(text).into_iter().rev().filter(|(_, name)| name.schema.is_none()) {
-            if let Some(found) =
-                catalog.routines(&name).first().filter(|_| !self.planning(catalog).is_built_in(&name.name))
-            {
+            if let Some(found) = self.routines(&name).first().filter(|_| !planning.is_built_in(&name.name)) {
                 text.replace_range(range, &qualified(&found.namespace, &name.name));
             }
         }
     }
+}
 
+impl Session {
     pub(in crate::session) fn qualify_expressions(&self, table: &mut Table, catalog: &StatementCatalog) {
-        expressions_of(table).for_each(|text| self.qualify_calls(text, catalog));
+        expressions_of(table).for_each(|text| catalog.qualify_calls(text, &self.planning(catalog)));
     }
 
     /// Drops what calls a routine, or refuses. Texts do not tell overloads apart, so they depend on the last one.

@@ -118,10 +118,11 @@ impl Design {
         let query = query.finish(&call, &spelling)?;
         let mut columns = columns_of_plan(&planning.analyze(planning.query(&query, &[])?)?, &new.columns)?;
         columns[bucket].not_null = true;
-        let query = map_relations(&query.to_string(), &mut |read| {
+        let mut query = map_relations(&query.to_string(), &mut |read| {
             let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
             Some(format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
         })?;
+        catalog.qualify_calls(&mut query, planning);
         Ok(Self { query, columns, shown_count, bucket, bucketing, space, source })
     }
 
