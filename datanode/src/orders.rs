@@ -266,7 +266,9 @@ impl Sweeper {
         let (_, version) = self.cluster.meta.timestamp(deadline).await?;
         let view = self.cluster.catalog.wait_for(version, deadline).await?;
         for (shard, chunk) in gone {
-            if self.is_listed(&view, chunk) {
+            // A repair may find the remaining copy rotten, so these files stay until it has succeeded.
+            let is_in_repair = view.chunk(chunk).is_some_and(|known| known.in_sync.len() < known.wanted.len());
+            if self.is_listed(&view, chunk) || is_in_repair {
                 continue;
             }
             let epoch = view.chunk(chunk).map(|known| known.epoch);
