@@ -24,6 +24,7 @@ use crate::exec::code::datum::{Datum, Type, record_fields};
 use crate::exec::code::function::is_user_function;
 use crate::outcome::Outcome;
 use crate::session::Session;
+use crate::sql::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use crate::sql::code::literal;
 use crate::sql::code::program::{OnConflict, Source, Sql};
 use crate::sql::code::template::{Hole, Scope, Usage, holes_of};
@@ -42,13 +43,28 @@ impl Session {
             debug!(depth = self.code.level.depth, "a routine runs a statement");
             let mut rows = Rows::default();
             for statement in self.parse(text)? {
-                rows = self.run_nested(&statement).await?;
+                let refreshes = matches!(&statement, Statement::Call(call) if called_procedure(call, &[REFRESH, REFRESH_POLICY]).is_some());
+                rows = match refreshes && self.code.level.depth > 0 {
+                    true => Box::pin(self.run_refresh(&statement)).await?,
+                    false => self.run_nested(&statement).await?,
+                };
             }
             if text.to_ascii_lowercase().contains("set_config") {
                 self.code.cache = Cache::default();
             }
             Ok(rows)
         }))
+    }
+
+    /// Refreshes a continuous aggregate in a transaction of its own. The refresh must see the caller's rows, and must
+    /// be durable before the caller drops their chunks.
+    async fn run_refresh(&mut self, call: &Statement) -> Result<Rows, SqlError> {
+        if !self.code.level.may_commit {
+            return Err(SqlError::new("25001", "refresh_continuous_aggregate() cannot run inside a transaction block"));
+        }
+        self.next_transaction(true).await?;
+        let rows = self.run_nested(call).await?;
+        self.next_transaction(true).await.map(|()| rows)
     }
 
     pub(super) async fn run_nested(&mut self, statement: &Statement) -> Result<Rows, SqlError> {

@@ -383,7 +383,7 @@ impl Session {
     /// Calls a procedure, and assigns its outputs to the variables that were passed for them.
     async fn run_call(&mut self, frame: &mut Frame, call: &Sql, targets: &[Option<Target>]) -> Result<(), SqlError> {
         let text = self.filled(frame, call)?;
-        let Some(Statement::Code(code)) = self.parse(&text)?.pop() else { return self.run_built_in_call(&text).await };
+        let Some(Statement::Code(code)) = self.parse(&text)?.pop() else { return self.run_text(&text).await.map(drop) };
         let CodeStatement::Call(call) = code.as_ref() else { return self.run_text(&text).await.map(drop) };
         self.code.running = Default::default();
         let (candidate, outputs) = self.call_procedure(call, &[]).await?;
@@ -397,22 +397,7 @@ impl Session {
         Ok(())
     }
 
-    /// As in TimescaleDB, the refresh of a continuous aggregate commits the caller's work first, and so sees it.
-    async fn run_built_in_call(&mut self, text: &str) -> Result<(), SqlError> {
-        let name = text.split('(').next().unwrap_or_default().to_ascii_lowercase();
-        if name.contains("refresh_continuous_aggregate") {
-            if !self.code.level.may_commit {
-                return Err(SqlError::new(
-                    "25001",
-                    "refresh_continuous_aggregate() cannot run inside a transaction block",
-                ));
-            }
-            self.next_transaction(true).await?;
-        }
-        self.run_text(text).await.map(drop)
-    }
-
-    async fn next_transaction(&mut self, commits: bool) -> Result<(), SqlError> {
+    pub(super) async fn next_transaction(&mut self, commits: bool) -> Result<(), SqlError> {
         if !self.code.level.may_commit {
             return Err(SqlError::new("2D000", "invalid transaction termination"));
         }

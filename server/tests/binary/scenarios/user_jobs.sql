@@ -14,3 +14,12 @@
 --! DO $$ DECLARE id int := (SELECT job_id FROM timescaledb_information.jobs); BEGIN CALL run_job(id); PERFORM delete_job(id); END $$
 --! SELECT v, (SELECT count(*) FROM timescaledb_information.jobs) FROM m --> 3|0
 --! CALL run_job(1) --> error 42704
+
+-- A job that refreshes an aggregate and then drops its raw rows.
+--! CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE RETURN 2 * n
+--! CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', time), sum(twice(v)) FROM m GROUP BY 1 WITH NO DATA
+--! CREATE PROCEDURE roll_up(job_id int, config jsonb) LANGUAGE plpgsql AS $$ BEGIN INSERT INTO m VALUES ('2020-01-01Z', 4); CALL refresh_continuous_aggregate('daily', NULL, NULL); PERFORM drop_chunks('m', interval '1 year'); END $$
+--! CALL run_job(add_job('roll_up', '1 day', scheduled => false))
+--! SELECT sum(sum), (SELECT sum(v) FROM m) FROM daily --> 14|3
+--! DROP FUNCTION twice --> error 2BP01
+--! SELECT delete_job(job_id) FROM timescaledb_information.jobs
