@@ -1,9 +1,10 @@
-//! Dependencies of views and defaults on relations, by which pg_dump and dbt order their work. As in PostgreSQL, a view
+//! Dependencies of objects on relations, by which pg_dump and dbt order their work. As in PostgreSQL, a view
 //! depends through its rule in `pg_rewrite`. The rule has the view's OID.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 
+use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::ObjectKind;
 
 use super::catalogs::{PG_CLASS, default_oid};
@@ -20,7 +21,9 @@ use crate::sql::syntax::parse_query_text;
 use crate::sql::walk::visit_relations;
 
 const PG_ATTRDEF: u32 = 2604;
+const PG_CONSTRAINT: u32 = 2606;
 const PG_REWRITE: u32 = 2618;
+const PG_TRIGGER: u32 = 2620;
 
 pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     match relation {
@@ -30,7 +33,14 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
         }
         "pg_depend" => {
             let objects = StatementObjects::new(catalog.clone());
-            [of_views(&objects), of_defaults(&objects), of_routines(&objects)].concat()
+            [
+                of_views(&objects),
+                of_defaults(&objects),
+                of_routines(&objects),
+                of_constraints(catalog),
+                of_triggers(catalog),
+            ]
+            .concat()
         }
         _ => Vec::new(),
     }
@@ -83,9 +93,7 @@ fn of_routines(objects: &StatementObjects) -> Vec<Named> {
     for object in objects.catalog.objects() {
         if let ObjectKind::View(view) = &object.kind {
             for called in calls_in(&view.query).iter().flat_map(|(_, name)| objects.catalog.routines(name)) {
-                let mut row = dependency(PG_REWRITE, object.oid, called.oid, "n");
-                row.iter_mut().filter(|(name, _)| *name == "refclassid").for_each(|(_, class)| *class = PG_PROC.into());
-                rows.push(row);
+                rows.push(between((PG_REWRITE, object.oid), (PG_PROC, called.oid), "n"));
             }
         }
         let result = definition_of(&object).ok().and_then(|routine| routine.returns).filter(|name| name.contains('.'));
@@ -98,17 +106,53 @@ fn of_routines(objects: &StatementObjects) -> Vec<Named> {
     rows
 }
 
+/// Without these, `pg_restore --jobs` adds a foreign key before the key and the rows that it refers to.
+fn of_constraints(catalog: &StatementCatalog) -> Vec<Named> {
+    let address = |constraint: &Constraint| match &constraint.kind {
+        ConstraintKind::Key(key) if key.is_index => (PG_CLASS, constraint.oid),
+        ConstraintKind::Index(_) => (PG_CLASS, constraint.oid),
+        _ => (PG_CONSTRAINT, constraint.oid),
+    };
+    let (tables, mut rows) = (catalog.tables(), Vec::new());
+    for table in &tables {
+        for constraint in table.constraints.iter().filter(|of| !matches!(of.kind, ConstraintKind::Check(_))) {
+            rows.push(between(address(constraint), (PG_CLASS, table.id.0), "a"));
+            let Some(foreign) = constraint.foreign() else { continue };
+            rows.push(between(address(constraint), (PG_CLASS, foreign.table.0), "n"));
+            let other = tables.iter().find(|other| other.id == foreign.table);
+            let key = other.and_then(|other| other.constraints.iter().find(|key| key.is_key_of(&foreign.columns)));
+            rows.extend(key.map(|key| between(address(constraint), address(key), "n")));
+        }
+    }
+    rows
+}
+
+/// Without these, `pg_restore --jobs` may create a trigger before the rows, and fire it for them.
+fn of_triggers(catalog: &StatementCatalog) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for object in catalog.objects() {
+        if let ObjectKind::Trigger(trigger) = &object.kind {
+            rows.push(dependency(PG_TRIGGER, object.oid, trigger.table.0, "a"));
+        }
+    }
+    rows
+}
+
 /// Finds a stored name, which may leave out `public` whatever the reader's search path is.
 fn relation_oid(objects: &StatementObjects, name: &str) -> Option<u32> {
     [format!("{PUBLIC}.{name}"), name.to_owned()].iter().find_map(|name| objects.find(CatalogType::Regclass, name).ok())
 }
 
 fn dependency(class: u32, object: u32, relation: u32, kind: &str) -> Named {
+    between((class, object), (PG_CLASS, relation), kind)
+}
+
+fn between((class, object): (u32, u32), (used_class, used): (u32, u32), kind: &str) -> Named {
     vec![
         ("classid", class.into()),
         ("objid", object.into()),
-        ("refclassid", PG_CLASS.into()),
-        ("refobjid", relation.into()),
+        ("refclassid", used_class.into()),
+        ("refobjid", used.into()),
         ("deptype", kind.into()),
     ]
 }

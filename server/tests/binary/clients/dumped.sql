@@ -30,4 +30,4 @@ CREATE FUNCTION doubled() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.value
 CREATE TRIGGER doubling BEFORE INSERT OR UPDATE OF value ON readings FOR EACH ROW WHEN (NEW.site = 1) EXECUTE FUNCTION doubled();
 GRANT EXECUTE ON PROCEDURE app.count_up TO reader;
 CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS
-    SELECT time_bucket('1 day', time) AS day, site, max(value) FROM readings GROUP BY 1, 2;
+    SELECT time_bucket('1 day', time) AS day, site, max(value) FROM public.readings readings GROUP BY 1, 2;
