@@ -130,6 +130,19 @@ impl StatementCatalog {
         if chunks.is_empty() {
             return Ok(vec![]);
         }
+        // The drop takes effect at once. The refresh would then fail at its commit, with the raw rows gone.
+        if self
+            .overlay
+            .refreshed
+            .keys()
+            .any(|oid| self.aggregate_by_oid(*oid).is_some_and(|of| of.source.id == table.id))
+        {
+            return Err(SqlError::new(
+                "25001",
+                "cannot drop chunks before the refresh of their aggregate is committed",
+            )
+            .with_hint("Send the refresh as a statement of its own."));
+        }
         let chunks = chunks.iter().map(|chunk| chunk.id).collect();
         self.named.forget(table.id);
         match self.change_now(Command::DropChunks { table: table.id, chunks }).await? {

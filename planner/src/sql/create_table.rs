@@ -30,6 +30,10 @@ pub(super) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlEr
     let mut list = from_list[..from_list.len() - cursor.rest().len()].to_vec();
     let options = table_options::read(&mut cursor)?;
     let (mut elements, on_commit) = (Cursor::new(text, inside), on_commit(&mut cursor, &table)?);
+    // Data nodes place their files themselves.
+    if cursor.eat_word("tablespace") {
+        cursor.identifier()?;
+    }
     if options.is_empty() && cursor.eat_word("as") {
         let (columns, query) = (column_names(&mut elements)?, parse_query(text, cursor.rest())?);
         return Ok(Statement::CreateTableAs(

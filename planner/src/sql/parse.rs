@@ -542,6 +542,7 @@ fn prepared(cursor: &mut Cursor, word: &str) -> Result<Statement, SqlError> {
                 | Statement::Merge(_)
                 | Statement::Steps(_)
                 | Statement::Insert(_)
+                | Statement::ComputedCall(_)
                 | Statement::Refused(_) => Ok(Statement::Prepare { name, types, statement }),
                 _ => Err(cursor.error()),
             }

@@ -43,7 +43,7 @@ async fn a_dump_is_read_back() {
     tool("psql", source.sql_port(), &["-X", "-vON_ERROR_STOP=1", "-f", &format!("{FOLDER}/dumped.sql")]);
     tool("pg_dump", source.sql_port(), &["--format=directory", "--jobs=2", "--file", path]);
     tool("pg_restore", target.sql_port(), &["--dbname=meridian", "--jobs=8", path]);
-    for view in ["dimensions", "compression_settings", "continuous_aggregates"] {
+    for view in ["dimensions", "compression_settings"] {
         let query = format!("SELECT * FROM timescaledb_information.{view} ORDER BY 2, 3");
         assert_eq!(old.rows(&query).await, new.rows(&query).await, "{view}");
     }

@@ -65,6 +65,8 @@ SELECT total FROM monthly;
 --> 16; 128
 
 -- Buckets outlive their raw rows until a refresh covers them. Dropped buckets come back only by force.
+CALL refresh_continuous_aggregate('reports.hours', NULL, NULL, true); SELECT drop_chunks('raw', now());
+--> error 25001
 SELECT drop_chunks('raw', older_than => '2024-01-02');
 CALL refresh_continuous_aggregate('reports.hours', '2024-01-02', NULL);
 SELECT amount FROM reports.hours ORDER BY hour;

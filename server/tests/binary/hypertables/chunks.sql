@@ -94,3 +94,8 @@ SELECT num_dimensions, num_chunks, compression_enabled FROM timescaledb_informat
 SELECT table_name, count(*) FROM information_schema.columns WHERE table_schema = 'timescaledb_information' GROUP BY 1 ORDER BY 1;
 --> chunks|14; compression_settings|7; continuous_aggregates|11; data_nodes|3; dimensions|10; hypertables|10
 --> job_errors|8; job_stats|12; jobs|18
+
+CREATE TABLE bound (time int) TABLESPACE slow;
+PREPARE make (text, int) AS SELECT created FROM create_hypertable($1, by_range('time', $2));
+EXECUTE make ('bound', 10);
+--> t
