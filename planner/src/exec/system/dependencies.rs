@@ -8,7 +8,7 @@ use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::ObjectKind;
 
 use super::catalogs::{PG_CLASS, default_oid};
-use super::code::PG_PROC;
+use super::code::{PG_PROC, PG_TRIGGER};
 use super::objects::StatementObjects;
 use super::relations::of_statement;
 use super::values::Named;
@@ -23,7 +23,6 @@ use crate::sql::walk::visit_relations;
 const PG_ATTRDEF: u32 = 2604;
 const PG_CONSTRAINT: u32 = 2606;
 const PG_REWRITE: u32 = 2618;
-const PG_TRIGGER: u32 = 2620;
 
 pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     match relation {
