@@ -10,7 +10,7 @@ use crate::common::{Cluster, Sql, sqlstate_of};
 
 const SCHEMA: &str = "
     CREATE TABLE m (n bigint PRIMARY KEY, v int NOT NULL);
-    SELECT create_hypertable('m', 'n', chunk_time_interval => 100);
+    SELECT create_hypertable('m', 'n', chunk_time_interval => 100, replication_factor => 2);
     CREATE TABLE log (timing text, operation text, n bigint);
     CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$
     BEGIN
@@ -50,6 +50,9 @@ async fn triggers_fire_once_at_every_door_and_jobs_run_by_themselves() {
     join_all((0..3).map(increase)).await;
     assert_eq!(sql.one("SELECT count(*), sum(v) FROM m").await, "204|15");
     check_calls(&sql, "UPDATE", 15).await;
+
+    let by_node = "SELECT count(*), sum((result ->> 'count')::int) FROM distributed_exec('SELECT count(*) FROM m')";
+    assert_eq!(sql.one(by_node).await, "3|204", "each row counts at its primary only");
 
     check_parameters(&sql).await;
     check_job(&sql).await;

@@ -138,7 +138,7 @@ impl Datum {
             (None, _) => "NULL".to_owned(),
             (Some(_), SqlType::Bool) => return self.is_true().to_string(),
             (Some(digits), SqlType::Int2 | SqlType::Int4 | SqlType::Int8) if !digits.starts_with('-') => digits,
-            // Some rewrites print a tree and parse it again. sqlparser prints these quotes right only in an escape string.
+            // Some rewrites print a tree and parse it again. Such quotes survive that only in an escape string.
             (Some(text), _) if text.contains("''") || text.contains("\\'") => {
                 format!("E{}", literal(&text.replace('\\', "\\\\")))
             }
