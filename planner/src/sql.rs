@@ -64,6 +64,7 @@ mod arrays;
 mod from;
 mod json;
 mod keys;
+mod sorted_inputs;
 mod operators;
 
 pub(crate) mod holes;

@@ -253,6 +253,8 @@ fn config() -> SessionConfig {
     let options = config.options_mut();
     options.sql_parser.parse_float_as_decimal = true;
     options.sql_parser.map_string_types_to_utf8view = false;
+    // Tools put a LIMIT around a sorted query, and expect its first rows.
+    options.sql_parser.enable_subquery_sort_elimination = false;
     options.sql_parser.default_null_ordering = "nulls_max".to_owned();
     // Every timestamptz array is in UTC. The session's time zone matters only where values are read or written as text.
     options.execution.time_zone = "UTC".parse().ok();
@@ -493,9 +495,7 @@ impl<'a> Planning<'a> {
         };
         let named = plan.schema().columns().into_iter().zip(&view.columns);
         let named: Vec<Expr> = named.map(|(column, name)| Expr::Column(column).alias(name)).collect();
-        let plan = LogicalPlanBuilder::from(plan).project(named)?;
-        // DataFusion drops the order of a relation in FROM unless a limit follows. The optimizer removes this one.
-        let plan = if query.order_by.is_some() { plan.limit(0, None)? } else { plan }.build()?;
+        let plan = LogicalPlanBuilder::from(plan).project(named)?.build()?;
         Ok(provider_as_source(Arc::new(ViewTable::new(plan, None))))
     }
 

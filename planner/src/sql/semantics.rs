@@ -39,6 +39,7 @@ use super::functions::series_list::{SERIES_LIST, series_list};
 use super::functions::typed::typed;
 use super::keys::{Key, by_keys, is_interval, is_jsonb, key_each};
 use super::numerics::{is_unlimited, value_of};
+use super::sorted_inputs::keep_order;
 use crate::error::SqlError;
 
 /// The analyzer rule of one statement, which knows the session's time zone and formats.
@@ -76,7 +77,7 @@ impl Rewrite<'_> {
         })?;
         // Recomputed for every node, since its inputs may have changed.
         let plan = plan.map_data(LogicalPlan::recompute_schema)?;
-        plan.map_data(by_keys)
+        plan.map_data(keep_order)?.map_data(by_keys)
     }
 
     fn expr(&self, expr: Expr, schema: &DFSchema) -> Result<Transformed<Expr>> {

@@ -71,3 +71,6 @@ SELECT DISTINCT 2.25::float8 AS k, ('2024-01-02'::date + 1) AS v, 2.25::float8 A
 SELECT '2024-01-01 12:00:00+00'::timestamptz AS k, r0.k AS v FROM (SELECT rank() OVER (PARTITION BY r1.v ORDER BY r1.id)::int AS k, CASE WHEN r4.id = r4.id THEN r1.k ELSE r1.k END AS v FROM (SELECT (r2.n / 4) AS k, -1.5 AS v, r2.n AS id FROM a r2 WHERE r2.id IN (r2.k, 2) EXCEPT SELECT coalesce(0.25, -1.5) AS k, (1.50 / 4) AS v, (2 + -1.5) AS id FROM b r3 WHERE ('b'::varchar(4) > 'b'::varchar(4) OR ('2024-01-04'::date > '2024-01-01'::date OR coalesce(r3.f >= r3.f, true)))) r1 JOIN a r4 ON 0 = r4.v) r0;
 WITH w AS (SELECT CASE WHEN k > 1 THEN j END AS v FROM e) SELECT v ->> 'a', (SELECT count(*) FROM e WHERE j <= w.v) FROM w;
 SELECT j -> 'a' FROM e GROUP BY ROLLUP (l, j);
+SELECT v FROM (SELECT v FROM m ORDER BY v DESC) q WHERE v < 4 LIMIT 3;
+WITH q AS (SELECT k, v FROM m ORDER BY v DESC) SELECT array_agg(v), string_agg(v::text, ',') FROM q;
+SELECT v, row_number() OVER () FROM (SELECT v FROM m ORDER BY v) q;
