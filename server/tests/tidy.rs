@@ -70,6 +70,8 @@ const UPSTREAM: &[&str] = &[
     // rkyv's and tower's module; a file of ours by that name is found by its path.
     "util",
     "tokio_util",
+    // A module of sqlparser.
+    "helpers",
     "hyper_util",
     "DiskManager",
     "DiskManagerBuilder",

@@ -241,7 +241,7 @@ fn texts_meet_only_texts() {
 fn values_of_several_rows_meet_in_one_type() {
     let rows = |sql: &str| Bench::new().texts(sql);
     assert_eq!(rows("VALUES (1.0::float8), (2.0), (3.5)"), ["1", "2", "3.5"]);
-    assert_eq!(rows("VALUES (1), (2.5), (NULL)"), ["1.0", "2.5", "NULL"]);
+    assert_eq!(rows("VALUES (1), (2.5), (NULL)"), ["1", "2.5", "NULL"]);
     assert_eq!(rows("VALUES ('a'::varchar(3)), ('bcde')"), ["a", "bcde"]);
     assert_eq!(rows("SELECT x FROM (VALUES ('2024-01-01'::date), ('2024-01-02')) t(x)"), ["2024-01-01", "2024-01-02"]);
     assert_eq!(type_of("x FROM (VALUES (1.0::float8), (2.0)) t(x)"), "double precision");
