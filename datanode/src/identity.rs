@@ -22,7 +22,7 @@ const RECORD_TYPE: u8 = 1;
 const PAYLOAD_BYTES: usize = 38;
 /// Advice for a damaged folder.
 pub(crate) const REMEDY: &str =
-    "; put back a copy of the whole data folder, or, if its rows are not needed, start with an empty one";
+    "; put back the lost files, or, if other nodes have its rows or they are not needed, start with an empty folder";
 
 /// The contents of the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
