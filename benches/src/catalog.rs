@@ -43,6 +43,7 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
     apply(&mut catalog, Command::Placement(PlacementCommand::AlterNode { node, change: NodeChange::Lost(true) }))?;
     let health = times.of("plan of the repair", || catalog.plan(&Heard::default(), true)).health;
     let image = times.of("encode an image", || catalog.encode());
+    times.of("decode an image", || Catalog::decode(&image))?;
     times.0.extend([
         Figure::new("image", image.len() as f64 / 1e6, "MB"),
         Figure::new("lost a copy", health.under_replicated as f64, "chunks"),

@@ -26,8 +26,9 @@ struct CatalogMessage {
     version: u64,
     #[prost(message, optional, tag = "2")]
     counters: Option<CountersMessage>,
-    #[prost(message, repeated, tag = "3")]
-    nouns: Vec<wire::Noun>,
+    /// Encoded [`wire::Noun`]s. They are decoded one by one, since a decoded one takes several times the memory.
+    #[prost(bytes = "vec", repeated, tag = "3")]
+    nouns: Vec<Vec<u8>>,
     #[prost(uint64, tag = "4")]
     oracle_upto: u64,
     #[prost(message, repeated, tag = "5")]
@@ -111,7 +112,8 @@ impl Catalog {
         };
         // Messages in a row read as one, so the objects are appended in pieces and never all copied at once.
         let mut bytes = message.encode_to_vec();
-        for nouns in self.pieces() {
+        for piece in self.pieces() {
+            let nouns = piece.iter().map(Message::encode_to_vec).collect();
             bytes.extend(CatalogMessage { nouns, ..CatalogMessage::default() }.encode_to_vec());
         }
         bytes
@@ -148,6 +150,7 @@ impl Catalog {
             ..Self::default()
         };
         for noun in message.nouns {
+            let noun = wire::Noun::decode(noun.as_slice()).map_err(|error| ImageError(error.to_string()))?;
             catalog.put(Noun::try_from(noun).map_err(|error| ImageError(error.to_string()))?);
         }
         for producer in message.producers {

@@ -88,7 +88,7 @@ impl Machine {
         book: AddressBook,
     ) -> std::result::Result<Self, MetaError> {
         let damaged = |what| LogError::Damaged { path: images.path().to_owned(), position: 0, what };
-        let state = image.map(State::from_image).transpose().map_err(damaged)?.unwrap_or_default();
+        let state = image.as_ref().map(State::from_image).transpose().map_err(damaged)?.unwrap_or_default();
         learn_all(&state.catalog, &book);
         let progress = watch::Sender::new(state.progress());
         let published = Arc::new(Published { state: RwLock::new(state), progress });
@@ -122,14 +122,14 @@ impl Machine {
 }
 
 impl State {
-    fn from_image(image: CatalogImage) -> std::result::Result<Self, String> {
+    fn from_image(image: &CatalogImage) -> std::result::Result<Self, String> {
         let catalog = Catalog::decode(&image.catalog).map_err(|error| error.to_string())?;
         Ok(Self {
             history: History::starting_at(catalog.version()),
             catalog,
             applied: image.last,
             members_set_by: image.members_set_by,
-            members: image.members,
+            members: image.members.clone(),
         })
     }
 
@@ -257,8 +257,13 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn install_snapshot(&mut self, meta: &SnapshotMeta<u64, BasicNode>, snapshot: Box<Vec<u8>>) -> Result<()> {
         let unreadable = |what: String| StorageIOError::read_snapshot(Some(meta.signature()), AnyError::error(what));
-        let image = CatalogImage::decode(&snapshot).map_err(unreadable)?;
-        let state = State::from_image(image.clone()).map_err(unreadable)?;
+        // A million chunks take seconds to decode, and would hold up the heartbeats on this thread.
+        let decoded = tokio::task::spawn_blocking(move || {
+            let image = CatalogImage::decode(&snapshot)?;
+            drop(snapshot);
+            State::from_image(&image).map(|state| (state, image))
+        });
+        let (state, image) = decoded.await.map_err(|error| unreadable(error.to_string()))?.map_err(unreadable)?;
         self.save(image).await?;
         learn_all(&state.catalog, &self.book);
         self.published.change(|current| *current = state);
