@@ -187,6 +187,7 @@ impl Reporter {
             access_nodes,
             log_ends,
             copies: self.replication.copy_progress(),
+            damaged: self.replication.healer.report(),
             is_full,
         }
     }

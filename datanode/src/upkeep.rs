@@ -119,6 +119,7 @@ mod tests {
                 past_intervals: vec![],
                 integer_now: None,
                 space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
+                declared: vec![],
                 compression,
             }),
             group: GroupId(1),

@@ -47,7 +47,6 @@ use meridian_proto::{
 };
 use proposals::Proposals;
 pub use proposals::{Answer, Proposal};
-pub use settings::REPLICATION_FACTOR_DEFAULT;
 
 /// Largest catalog that debug builds validate after every command.
 const VALIDATED_CHUNKS_MAX: usize = 10_000;
@@ -298,7 +297,8 @@ impl Catalog {
         self.copies.range((node, ChunkId(0))..=(node, ChunkId(u64::MAX))).filter_map(|(_, id)| self.any_chunk(*id))
     }
 
-    fn any_chunk(&self, id: ChunkId) -> Option<&Arc<Chunk>> {
+    /// An active or a dropped chunk.
+    pub(crate) fn any_chunk(&self, id: ChunkId) -> Option<&Arc<Chunk>> {
         self.chunks.get(&id).or_else(|| self.dropping.get(&id))
     }
 

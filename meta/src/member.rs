@@ -199,6 +199,13 @@ impl Member {
         status.map(tonic::Response::into_inner).unwrap_or_default()
     }
 
+    /// The health of all chunks; `None` unless this member leads.
+    pub async fn placement_status(&self) -> Option<wire::PlacementStatus> {
+        use wire::meta_server::Meta;
+        let request = wire::StatusRequest { with_placement: true, ..Default::default() };
+        self.service.status(Request::new(request)).await.ok()?.into_inner().placement
+    }
+
     /// Stops the member and closes its folder. If it leads, its followers elect another leader.
     pub async fn shutdown(self) {
         self.life.abort();

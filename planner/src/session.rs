@@ -143,6 +143,7 @@ impl Session {
         };
         let startup: Vec<_> = startup.into_iter().filter(ours).collect();
         let mut settings = Settings::new(&user, &startup)?;
+        settings.inherit_replication_factor(&gateway.cluster.catalog.current());
         let memory_kib = gateway.cluster.catalog.current().role_by_name(&user).map_or(0, |role| limit_kib(&role));
         if settings.number(ROLE_MEMORY) != memory_kib {
             settings.describe(ROLE_MEMORY, memory_kib.to_string());

@@ -8,7 +8,9 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::LazyLock;
 use std::time::Duration;
 
+use meridian_client::cluster::CatalogView;
 use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, TimeZone};
+use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 
 use crate::error::SqlError;
 
@@ -161,6 +163,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "tcp_keepalives_interval" = "0", integer(0, INTEGER_MAX, Unit::S), false, "Time between TCP keepalive retransmits.";
     "tcp_user_timeout" = "0", integer(0, INTEGER_MAX, Unit::Ms), false, "TCP user timeout.";
     "temp_buffers" = "1024", integer(100, INTEGER_MAX, Unit::None), false, "Sets the maximum number of temporary buffers used by each session.";
+    "timescaledb.hypertable_replication_factor_default" = "1", integer(1, 65_536, Unit::None), false, "Sets the number of copies of each chunk of a new hypertable.";
     "TimeZone" = "UTC", Kind::TimeZone, true, "Sets the time zone for displaying and interpreting time stamps.";
     "transaction_deferrable" = "off", Kind::Bool, false, "Whether to defer a read-only serializable transaction.";
     "transaction_isolation" = "read committed", ISOLATIONS, false, "Sets the current transaction's isolation level.";
@@ -451,6 +454,19 @@ impl Settings {
     pub fn statement_timeout(&self) -> Option<Duration> {
         let ms = self.number("statement_timeout");
         (ms > 0).then(|| Duration::from_millis(ms))
+    }
+
+    /// The replication factor of new hypertables; `None` leaves it to the catalog.
+    pub(crate) fn replication_factor(&self) -> Option<i64> {
+        let key = REPLICATION_FACTOR_DEFAULT;
+        self.current.get(key).or_else(|| self.start.get(key))?.parse().ok()
+    }
+
+    /// Takes the cluster's default, unless the client or its role has another one.
+    pub(crate) fn inherit_replication_factor(&mut self, view: &CatalogView) {
+        if let Some(factor) = view.setting(REPLICATION_FACTOR_DEFAULT) {
+            self.start.entry(REPLICATION_FACTOR_DEFAULT.to_owned()).or_insert_with(|| factor.to_owned());
+        }
     }
 
     pub(crate) fn lock_timeout(&self) -> Option<Duration> {

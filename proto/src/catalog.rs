@@ -14,6 +14,8 @@ use crate::schema::TableSchema;
 use crate::time::{TimeRange, TimeUs};
 use crate::workspace::Workspace;
 
+/// The setting with the number of copies of a new hypertable's chunks.
+pub const REPLICATION_FACTOR_DEFAULT: &str = "timescaledb.hypertable_replication_factor_default";
 /// Default chunk interval of a timestamp or date dimension: 7 days, as TimescaleDB's.
 pub const CHUNK_INTERVAL_US_DEFAULT: i64 = 7 * crate::time::US_PER_DAY;
 
@@ -57,6 +59,9 @@ pub struct Hypertable {
     pub integer_now: Option<String>,
     /// Hash dimensions, in order.
     pub space: Vec<SpaceDimension>,
+    /// Dimensions as `add_dimension` and `set_number_partitions` declared them. Views and dumps show these, but only
+    /// `time_column` and `space` decide a row's chunk.
+    pub declared: Vec<Dimension>,
     /// Compression settings; `None` when compression is not enabled.
     pub compression: Option<Compression>,
 }
@@ -74,6 +79,21 @@ pub struct SpaceDimension {
     pub column: ColumnId,
     /// Number of cells into which the hash is divided. The product over all dimensions is the group's number of slots.
     pub cells: u32,
+}
+
+/// A dimension after the first, as the user declared it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Dimension {
+    pub column: ColumnId,
+    pub division: Division,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Division {
+    /// Number of hash partitions.
+    Partitions(u32),
+    /// Width of a range, in [`TimeUs`] units of the column.
+    Interval(i64),
 }
 
 /// Tables whose equal slots lie on the same nodes: their space keys have the same types and numbers of cells.
@@ -392,6 +412,24 @@ impl Table {
 }
 
 impl Hypertable {
+    /// The dimensions after the first, as users see them.
+    #[must_use]
+    pub fn further_dimensions(&self) -> Vec<Dimension> {
+        let undeclared = self.space.iter().filter(|space| self.declared.iter().all(|of| of.column != space.column));
+        let undeclared = undeclared.map(|of| Dimension { column: of.column, division: Division::Partitions(of.cells) });
+        self.declared.iter().copied().chain(undeclared).collect()
+    }
+
+    /// Replaces the declarations of these columns, or appends them.
+    pub fn declare(&mut self, dimensions: &[Dimension]) {
+        for dimension in dimensions {
+            match self.declared.iter_mut().find(|known| known.column == dimension.column) {
+                Some(known) => *known = *dimension,
+                None => self.declared.push(*dimension),
+            }
+        }
+    }
+
     /// The time range of the chunk that contains `time`. Where the width of chunks was changed, the ranges of both
     /// widths end.
     #[must_use]
@@ -442,6 +480,7 @@ mod tests {
             past_intervals,
             integer_now: None,
             space: vec![],
+            declared: vec![],
             compression: None,
         };
         let check = |time, start, end| {

@@ -1,6 +1,6 @@
 //! Commands to the catalog, the content of Raft entries. Meta answers each with a [`Reply`] or a refusal.
 
-use crate::catalog::{Cell, NodeRole, NodeState, Table};
+use crate::catalog::{Cell, Dimension, NodeRole, NodeState, Table};
 use crate::compression::CompressionChange;
 use crate::constraint::{Constraint, Generated};
 use crate::continuous::Progress;
@@ -215,6 +215,8 @@ pub enum DimensionChange {
     IntegerNow(String),
     /// All hash dimensions, as in [`CreateHypertable`].
     Space(Vec<(String, Option<u32>)>),
+    /// New or changed declarations. Slots and chunks stay as they are.
+    Declare(Vec<Dimension>),
 }
 
 /// A new definition of a job.

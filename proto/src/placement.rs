@@ -2,6 +2,7 @@
 
 use crate::ids::{ChunkId, Epoch, GroupId, NodeId, TableId};
 use crate::replicas::Proposal;
+use crate::wire;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PlacementCommand {
@@ -92,4 +93,16 @@ pub struct MoveChunk {
     pub destination: NodeId,
     pub keeps_source: bool,
     pub operation: String,
+}
+
+impl wire::MoveState {
+    /// The state as views and commands show it.
+    #[must_use]
+    pub fn name(self) -> &'static str {
+        match self {
+            Self::Waiting => "waiting",
+            Self::Running => "running",
+            Self::Blocked => "blocked",
+        }
+    }
 }

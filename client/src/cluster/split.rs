@@ -159,6 +159,7 @@ mod tests {
                 past_intervals: vec![],
                 integer_now: None,
                 space,
+                declared: vec![],
                 compression: None,
             }),
             group: GroupId(1),

@@ -19,7 +19,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tonic::Streaming;
 use tracing::{info, warn};
 
-use super::healing::Healer;
+use super::healing::{Healer, verify};
 use super::messages::{decode_part, encode_part};
 use super::peers::Peers;
 use super::throttle::Throttle;
@@ -60,8 +60,11 @@ impl Copies {
         Self { peers, healer, queue: Mutex::default(), noted: Notify::new(), arrivals, sent, received }
     }
 
-    /// Notes a primary's request, which it repeats until the follower answers.
+    /// Notes a primary's request, which it repeats until the follower answers. A damaged replica is not copied.
     pub fn note(&self, chunk: ChunkId, to: NodeId, epoch: Epoch) {
+        if self.healer.is_damaged(chunk) {
+            return;
+        }
         if let State::Wanted(known) = self.queue().entry((chunk, to)).or_insert(State::Wanted(epoch)) {
             *known = epoch;
         }
@@ -116,7 +119,7 @@ impl Copies {
                 info!(%chunk, %to, bytes, %error, "gave up a copy");
             }
             Err(error) => {
-                warn!(%chunk, %to, %error, "a copy failed and will be tried again");
+                warn!(%chunk, %to, %error, "a copy failed");
                 self.queue().insert((chunk, to), State::Paused { until: Instant::now() + FAILED_PAUSE });
             }
         }
@@ -124,6 +127,10 @@ impl Copies {
 
     async fn send(&self, chunk: ChunkRef, to: NodeId) -> Result<(), Refusal> {
         let seat = self.peers.office.locate(&self.peers.view(), chunk).await?;
+        // The follower deletes its older replica first. That replica may have the last intact copy of a rotten page.
+        if seat.chunk.in_sync.len() == 1 {
+            verify(&seat, &Throttle::new(0)).await?;
+        }
         let (mut client, envelope) = (self.peers.client(to, Traffic::Copies)?, self.peers.envelope(to));
         let ((sender, parts), (stream, body)) = (flume::bounded(1), mpsc::channel(1));
         let read = seat.shard.call(Lane::Scan, move |shard: Shard| read_parts(shard, chunk, envelope, sender));

@@ -1,15 +1,15 @@
 //! Replaces a damaged replica. Replicas compact on their own, so no other one has the same page. The replica leaves
 //! the in-sync set and gets a copy of the whole chunk, but only after another replica has verified all of its files.
 
-use std::collections::BTreeSet;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::future::join;
 use meridian_client::cluster::channel::Traffic;
 use meridian_client::cluster::data::is_dead;
 use meridian_engine::Shard;
-use meridian_proto::{ChunkId, NodeId, Refusal, wire};
+use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, wire};
 use tokio::sync::Notify;
 use tokio::time::Instant;
 use tracing::{debug, error, warn};
@@ -25,6 +25,10 @@ const DISCARD_WAIT: Duration = Duration::from_secs(10);
 const REFUSED_PAUSE: Duration = Duration::from_secs(1);
 /// Interval at which damage is healed that a rewrite has met, or for which there was no good replica before.
 const RETRY_EVERY: Duration = Duration::from_secs(300);
+/// Interval at which damaged chunks are checked for a new epoch, which may have brought a good replica.
+const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// Most damaged replicas in a heartbeat: 256 x 200 bytes = 50 KB.
+const REPORTED_MAX: usize = 256;
 
 pub struct Healer {
     peers: Arc<Peers>,
@@ -32,11 +36,25 @@ pub struct Healer {
     turn: tokio::sync::Mutex<()>,
     outdated: Mutex<BTreeSet<ChunkId>>,
     noted: Notify,
+    damaged: Mutex<BTreeMap<ChunkId, Damage>>,
+}
+
+/// Damage that no other replica could heal.
+struct Damage {
+    /// The chunk's epoch at the last attempt.
+    epoch: Epoch,
+    detail: String,
 }
 
 impl Healer {
     pub fn new(peers: Arc<Peers>) -> Self {
-        Self { peers, turn: tokio::sync::Mutex::default(), outdated: Mutex::default(), noted: Notify::new() }
+        Self {
+            peers,
+            turn: tokio::sync::Mutex::default(),
+            outdated: Mutex::default(),
+            noted: Notify::new(),
+            damaged: Mutex::default(),
+        }
     }
 
     /// Notes a replica that lacks acknowledged records.
@@ -45,16 +63,38 @@ impl Healer {
         self.noted.notify_one();
     }
 
+    pub fn is_damaged(&self, chunk: ChunkId) -> bool {
+        self.damaged().contains_key(&chunk)
+    }
+
+    /// The damage that could not be healed, for the heartbeat.
+    pub fn report(&self) -> Vec<wire::DamagedCopy> {
+        let node = self.peers.node.0;
+        let copy = |(chunk, damage): (&ChunkId, &Damage)| wire::DamagedCopy {
+            chunk: chunk.0,
+            node,
+            detail: damage.detail.clone(),
+        };
+        self.damaged().iter().take(REPORTED_MAX).map(copy).collect()
+    }
+
     pub async fn heal_for_ever(&self) {
+        let mut retried = Instant::now();
         loop {
-            if tokio::time::timeout(RETRY_EVERY, self.noted.notified()).await.is_ok() {
+            if tokio::time::timeout(LOOK_EVERY, self.noted.notified()).await.is_ok() {
                 self.discard_outdated().await;
-                continue;
             }
-            for shard in self.peers.office.shards() {
-                for chunk in doubted(shard).await {
-                    self.heal(chunk).await;
+            let mut due: BTreeSet<ChunkId> = self.damaged().keys().copied().collect();
+            due.retain(|chunk| !self.is_tried(*chunk));
+            if retried.elapsed() >= RETRY_EVERY {
+                retried = Instant::now();
+                due.extend(self.damaged().keys());
+                for shard in self.peers.office.shards() {
+                    due.extend(doubted(shard).await);
                 }
+            }
+            for chunk in due {
+                self.heal(chunk).await;
             }
         }
     }
@@ -62,7 +102,8 @@ impl Healer {
     /// Heals the damage that a scan has met. True if one of its chunks has another primary now.
     pub async fn heal_for_scan(&self, shard: &ShardHandle<Shard>, chunks: &[ChunkRef]) -> bool {
         for chunk in doubted(shard).await {
-            if chunks.iter().any(|read| read.chunk == chunk) {
+            let is_alone = self.peers.view().chunk(chunk).is_some_and(|known| known.in_sync.len() == 1);
+            if chunks.iter().any(|read| read.chunk == chunk) && !(is_alone && self.is_damaged(chunk)) {
                 self.heal(chunk).await;
             }
         }
@@ -70,26 +111,41 @@ impl Healer {
         chunks.iter().filter_map(|read| view.chunk(read.chunk)).any(|chunk| chunk.primary != self.peers.node)
     }
 
-    /// Gives up this node's replica if it is damaged and another one is not.
+    /// Gives up this node's replica if it is damaged and another one is not. Damage that stays is noted.
     pub async fn heal(&self, chunk: ChunkId) {
         let _turn = self.turn.lock().await;
-        let Some(seat) = self.spare_replica(chunk) else { return };
-        let Err(Refusal::Corruption(damage)) = verify(&seat, &Throttle::new(0)).await else { return };
-        match self.replace(&seat).await {
-            Ok(()) => warn!(%chunk, damage, "a damaged replica is replaced by a copy"),
-            Err(error) => error!(%chunk, damage, %error, "a damaged replica cannot be replaced now"),
-        }
+        match self.try_to_heal(chunk).await {
+            Some(damage) => self.damaged().insert(chunk, damage),
+            None => self.damaged().remove(&chunk),
+        };
     }
 
-    /// This node's replica, if it is one of several in sync.
-    fn spare_replica(&self, chunk: ChunkId) -> Option<Seat> {
+    async fn try_to_heal(&self, chunk: ChunkId) -> Option<Damage> {
         let view = self.peers.view();
-        let chunk = view.chunk(chunk).filter(|of| of.in_sync.len() > 1 && of.in_sync.contains(&self.peers.node))?;
-        self.peers.office.place(&view, chunk)
+        let known = view.chunk(chunk).filter(|of| of.in_sync.contains(&self.peers.node))?;
+        let seat = self.peers.office.place(&view, known)?;
+        let Err(Refusal::Corruption(damage)) = verify(&seat, &Throttle::new(0)).await else { return None };
+        let Err(error) = self.replace(&seat).await else {
+            warn!(%chunk, damage, "a damaged replica is replaced by a copy");
+            return None;
+        };
+        error!(%chunk, damage, %error, "a damaged replica cannot be replaced now");
+        Some(Damage { epoch: known.epoch, detail: damage })
+    }
+
+    /// Whether healing has failed with the replicas that the chunk has now.
+    fn is_tried(&self, chunk: ChunkId) -> bool {
+        let epoch = self.peers.view().chunk(chunk).map(|known| known.epoch);
+        self.damaged().get(&chunk).is_some_and(|damage| Some(damage.epoch) == epoch)
+    }
+
+    fn damaged(&self) -> MutexGuard<'_, BTreeMap<ChunkId, Damage>> {
+        self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     async fn replace(&self, seat: &Seat) -> Result<(), Refusal> {
-        let (chunk, mut verified) = (seat.chunk.id, Ok(()));
+        let (chunk, mut verified) =
+            (seat.chunk.id, Err(Refusal::Unavailable("no other replica is in sync".to_owned())));
         for node in &seat.chunk.in_sync {
             if *node != self.peers.node {
                 verified = self.verify_at(*node, chunk).await;

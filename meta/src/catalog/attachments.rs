@@ -2,6 +2,7 @@
 //! its own with the same slots and shards. The leader's plan then moves its chunks.
 
 use meridian_proto::catalog::{Chunk, PlacementGroup, Table};
+use meridian_proto::continuous::Continuous;
 use meridian_proto::placement::TableChange;
 use meridian_proto::{GroupId, NodeId, Refusal, TableId};
 
@@ -17,6 +18,7 @@ impl Catalog {
         change: TableChange,
         force: bool,
     ) -> Result<(), Refusal> {
+        let tables = self.with_aggregates(tables);
         let groups: Result<Vec<_>, _> = tables.iter().map(|table| self.changed_group(*table, change, force)).collect();
         for (table, group) in tables.iter().zip(groups?) {
             self.regroup(*table, group);
@@ -31,6 +33,30 @@ impl Catalog {
             self.replicate_references(|_| factor);
         }
         Ok(())
+    }
+
+    /// These tables and the materializations of all continuous aggregates above them.
+    fn with_aggregates(&self, tables: &[TableId]) -> Vec<TableId> {
+        let mut all = tables.to_vec();
+        let aggregates = || self.objects.values().filter_map(|object| object.continuous());
+        while let Some(next) = aggregates().find(|of| all.contains(&of.source) && !all.contains(&of.materialization)) {
+            all.push(next.materialization);
+        }
+        all
+    }
+
+    /// Gives a new continuous aggregate the replication factor and the nodes of its source.
+    pub(super) fn follow_source(&mut self, aggregate: &Continuous) {
+        let group_of = |table: TableId| Some(PlacementGroup::clone(&self.groups[&self.tables.get(&table)?.group]));
+        let id = aggregate.materialization;
+        let (Some(source), Some(own)) = (group_of(aggregate.source), group_of(id)) else { return };
+        // A group's origin picks the shards, so a table with chunks must keep it.
+        if source.key == own.key && self.chunks_of(id).next().is_none() {
+            return self.regroup(id, source);
+        }
+        let key = source.pinned().map_or_else(|| own.key.clone(), |nodes| pinned_key(&own.key, nodes));
+        let PlacementGroup { replication_factor, detached, blocked, .. } = source;
+        self.regroup(id, PlacementGroup { key, replication_factor, detached, blocked, ..own });
     }
 
     /// Gives a table with new dimensions the detached and blocked nodes of its former group.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::{Hypertable, PastInterval, Table, TableKind};
+use meridian_proto::catalog::{Dimension, Division, Hypertable, PastInterval, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, DimensionChange, Reply};
 use meridian_proto::{Refusal, SchemaVersion, TimeRange, TimeUs};
 
@@ -24,6 +24,7 @@ impl Catalog {
                 let kind = TableKind::Hypertable(Hypertable { integer_now: Some(name), ..hypertable.clone() });
                 self.put_table(Table { kind, ..Table::clone(&table) });
             }
+            DimensionChange::Declare(dimensions) => self.declare_dimensions(&table, hypertable.clone(), &dimensions)?,
             DimensionChange::Space(space) => {
                 let space = self.space_dimensions(&table, &space, hypertable.time_column)?;
                 check_keys(&table, hypertable.time_column, &space)?;
@@ -37,6 +38,31 @@ impl Catalog {
             }
         }
         Ok(Reply::Done)
+    }
+
+    /// Records dimensions. A dump creates its table from them, so they are checked like those of a new table.
+    fn declare_dimensions(
+        &mut self,
+        table: &Table,
+        mut hypertable: Hypertable,
+        dimensions: &[Dimension],
+    ) -> Result<(), Refusal> {
+        hypertable.declare(dimensions);
+        let changed = || Refusal::Conflict(format!("table \"{}\" was changed", table.name));
+        let mut space = Vec::new();
+        for dimension in hypertable.further_dimensions() {
+            let column = table.schema.column(dimension.column).ok_or_else(changed)?;
+            match dimension.division {
+                Division::Partitions(count) => space.push((column.name.clone(), Some(count))),
+                Division::Interval(width) => chunk_interval(column, Some(width)).map(drop)?,
+            }
+        }
+        // Another transaction may have added a hash dimension that this one has not seen.
+        if self.space_dimensions(table, &space, hypertable.time_column)?.len() != hypertable.space.len() {
+            return Err(changed());
+        }
+        self.put_table(Table { kind: TableKind::Hypertable(hypertable), ..table.clone() });
+        Ok(())
     }
 
     /// Sets the width of the chunks after the last one. Chunks that exist keep theirs.

@@ -50,6 +50,7 @@ impl Catalog {
             past_intervals: vec![],
             integer_now: None,
             space,
+            declared: vec![],
             compression: None,
         };
         self.turn_into_hypertable(&table, hypertable, replication_factor, &pinned);
@@ -183,6 +184,7 @@ pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]
         past_intervals: vec![],
         integer_now: None,
         space: space.to_vec(),
+        declared: vec![],
         compression: None,
     });
     made.check_keys()

@@ -62,6 +62,9 @@ impl Catalog {
             // The transaction has allocated the OID.
             None => object.oid,
         };
+        if let Some(aggregate) = object.continuous() {
+            self.follow_source(aggregate);
+        }
         self.put_object(object);
         Ok(Reply::Done)
     }

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::{Chunk, Node, NodeState, PlacementGroup};
 use meridian_proto::placement::{ChunkStep, PlacementCommand};
 use meridian_proto::replicas::LogPosition;
+use meridian_proto::wire::MoveState;
 use meridian_proto::{ChunkId, Epoch, GroupId, NodeId};
 
 use super::Catalog;
@@ -33,6 +34,8 @@ pub struct Heard {
     pub log_ends: BTreeMap<(ChunkId, NodeId), (Epoch, LogPosition)>,
     /// Nodes that have just come back. They get no office for the sake of balance, since they may fail again.
     pub unsteady: BTreeSet<NodeId>,
+    /// Damaged replicas. No copy can be made of them.
+    pub damaged: BTreeSet<(ChunkId, NodeId)>,
 }
 
 #[derive(Debug, Default)]
@@ -60,8 +63,7 @@ pub struct Move {
     pub chunk: Arc<Chunk>,
     pub target: Vec<NodeId>,
     pub reason: Reason,
-    /// Whether the data nodes are at work on it. Otherwise it waits for its turn, or for a node.
-    pub is_running: bool,
+    pub state: MoveState,
     sound_count: usize,
 }
 
@@ -215,8 +217,19 @@ impl Planner<'_> {
         } else {
             Reason::Balance
         };
-        let is_running = target == chunk.wanted && target.iter().all(|node| self.catalog.lives(*node));
-        self.plan.moves.push(Move { chunk: Arc::clone(chunk), target, reason, is_running, sound_count: sound.len() });
+        let state = self.state_of_move(chunk, &target);
+        self.plan.moves.push(Move { chunk: Arc::clone(chunk), target, reason, state, sound_count: sound.len() });
+    }
+
+    fn state_of_move(&self, chunk: &Chunk, target: &[NodeId]) -> MoveState {
+        let needs_copy = target.iter().any(|node| !chunk.in_sync.contains(node));
+        if needs_copy && self.heard.damaged.contains(&(chunk.id, chunk.primary)) {
+            MoveState::Blocked
+        } else if target == chunk.wanted && target.iter().all(|node| self.catalog.lives(*node)) {
+            MoveState::Running
+        } else {
+            MoveState::Waiting
+        }
     }
 
     /// The nodes on which a chunk should be, the preferred primary first. `home` has those of its slot.
@@ -279,10 +292,10 @@ impl Planner<'_> {
         let Plan { moves, steps, .. } = &mut self.plan;
         moves.sort_by_key(|of| (of.reason, of.sound_count, of.chunk.id));
         let mut busy: BTreeMap<(NodeId, bool), usize> = BTreeMap::new();
-        for end in moves.iter().filter(|of| of.is_running).flat_map(Move::ends) {
+        for end in moves.iter().filter(|of| of.state == MoveState::Running).flat_map(Move::ends) {
             *busy.entry(end).or_default() += 1;
         }
-        for waiting in moves.iter().filter(|of| of.target != of.chunk.wanted) {
+        for waiting in moves.iter().filter(|of| of.state == MoveState::Waiting && of.target != of.chunk.wanted) {
             let ends = waiting.ends();
             if ends.iter().all(|end| busy.get(end).is_none_or(|count| *count < COPIES_PER_NODE_MAX)) {
                 ends.into_iter().for_each(|end| *busy.entry(end).or_default() += 1);

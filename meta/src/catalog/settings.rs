@@ -2,14 +2,12 @@
 //! here.
 
 use meridian_proto::Refusal;
-use meridian_proto::catalog::NounKey;
+use meridian_proto::catalog::{NounKey, REPLICATION_FACTOR_DEFAULT};
 use meridian_proto::command::Reply;
 
 use super::{Catalog, Outcome};
 
-/// Default number of copies of each chunk of a new hypertable.
-pub const REPLICATION_FACTOR_DEFAULT: &str = "timescaledb.hypertable_replication_factor_default";
-/// TimescaleDB's limit of that setting.
+/// TimescaleDB's limit of the default replication factor.
 const REPLICATION_FACTOR_MAX: u32 = 65_536;
 
 impl Catalog {

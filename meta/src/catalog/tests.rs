@@ -357,7 +357,7 @@ fn a_hypertable_has_no_more_copies_than_nodes() {
     lab.refused(with(0), "22023", "invalid replication factor");
     lab.refused(with(3), "TS170", "replication factor too large for hypertable \"cpu\"");
     let setting = |value: &str| Command::SetSetting {
-        name: settings::REPLICATION_FACTOR_DEFAULT.into(),
+        name: meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT.into(),
         value: Some(value.into()),
     };
     assert_eq!(lab.apply(setting("x")).unwrap_err().sqlstate(), "22023");

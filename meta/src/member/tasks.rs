@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use meridian_client::cluster::{Channels, MetaClient};
+use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
@@ -15,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tracing::debug;
 
 use super::{MemberOptions, Shared};
-use crate::catalog::{Proposal, REPLICATION_FACTOR_DEFAULT};
+use crate::catalog::Proposal;
 use crate::error::MetaError;
 use crate::identity::{Identity, Stage};
 use crate::leader::{self, Sign};

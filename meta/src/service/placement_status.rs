@@ -1,6 +1,9 @@
 //! The health of the chunks and their moves, for views and commands.
 
-use meridian_proto::{NodeId, wire};
+use std::cmp::Reverse;
+
+use meridian_proto::catalog::ChunkState;
+use meridian_proto::{ChunkId, NodeId, wire};
 
 use super::Running;
 use crate::catalog::Catalog;
@@ -15,16 +18,31 @@ impl Running {
         self.group.reign()?;
         let catalog = self.group.read(|state| state.catalog.clone());
         let copies: Vec<_> = self.observed.reports().values().flat_map(|report| report.copies.clone()).collect();
-        tokio::task::spawn_blocking(move || status(&catalog, &copies)).await.ok()
+        let damaged = self.observed.reports().values().flat_map(|report| report.damaged.clone()).collect();
+        tokio::task::spawn_blocking(move || status(&catalog, &copies, damaged)).await.ok()
     }
 }
 
-fn status(catalog: &Catalog, copies: &[wire::CopyProgress]) -> wire::PlacementStatus {
+fn status(
+    catalog: &Catalog,
+    copies: &[wire::CopyProgress],
+    mut damaged: Vec<wire::DamagedCopy>,
+) -> wire::PlacementStatus {
+    // The last report of a dead node may name replicas that were replaced since.
+    damaged.retain(|copy| {
+        catalog
+            .any_chunk(ChunkId(copy.chunk))
+            .is_some_and(|of| of.state == ChunkState::Active && of.in_sync.contains(&NodeId(copy.node)))
+    });
+    let heard = Heard {
+        damaged: damaged.iter().map(|copy| (ChunkId(copy.chunk), NodeId(copy.node))).collect(),
+        ..Heard::default()
+    };
     // Paused moves are listed too, so that an operator can look at them first.
-    let Plan { health, mut moves, .. } = catalog.plan(&Heard::default(), true);
+    let Plan { health, mut moves, .. } = catalog.plan(&heard, true);
     // A mere change of the preferred primary is no move.
     moves.retain(|of| of.target.len() != of.chunk.in_sync.len() || !without(&of.target, &of.chunk.in_sync).is_empty());
-    moves.sort_by_key(|of| !of.is_running);
+    moves.sort_by_key(|of| Reverse(of.state));
     wire::PlacementStatus {
         chunks: health.chunks,
         under_replicated: health.under_replicated,
@@ -33,6 +51,7 @@ fn status(catalog: &Catalog, copies: &[wire::CopyProgress]) -> wire::PlacementSt
         moves: moves.iter().take(MOVES_MAX).map(|of| move_status(catalog, of, copies)).collect(),
         move_count: moves.len() as u64,
         is_balancing_paused: catalog.is_balancing_paused(),
+        damaged,
     }
 }
 
@@ -48,7 +67,7 @@ fn move_status(catalog: &Catalog, of: &Move, copies: &[wire::CopyProgress]) -> w
             .unwrap_or_default(),
         reason: of.reason.name().to_owned(),
         from: without(&of.chunk.in_sync, &of.target),
-        is_running: of.is_running,
+        state: of.state.into(),
         bytes_done: progress.iter().map(|copy| copy.bytes_done).sum(),
         bytes_total: progress.iter().map(|copy| copy.bytes_total).sum(),
         to,

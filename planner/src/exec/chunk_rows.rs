@@ -126,7 +126,7 @@ async fn drop_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<R
 
 impl StatementCatalog {
     /// Drops chunks by one entry of the catalog (R14). Answers those that were still there.
-    pub(super) async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
+    pub(crate) async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
         if chunks.is_empty() {
             return Ok(vec![]);
         }

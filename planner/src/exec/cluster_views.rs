@@ -1,4 +1,4 @@
-//! Views of the nodes, of the copies of chunks, and of their moves.
+//! Views of the nodes, of the copies of chunks, and of their moves and damage.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +33,7 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 4] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 5] = [
     ClusterView {
         oid: 15_961,
         schema: TIMESCALEDB_EXPERIMENTAL,
@@ -61,6 +61,13 @@ pub(crate) const CLUSTER_VIEWS: [ClusterView; 4] = [
         name: "moves",
         columns: move_columns,
         rows: |catalog| move_rows(catalog).boxed(),
+    },
+    ClusterView {
+        oid: 15_965,
+        schema: MERIDIAN_INFORMATION,
+        name: "damage",
+        columns: damage_columns,
+        rows: |catalog| damage_rows(catalog).boxed(),
     },
 ];
 
@@ -213,7 +220,7 @@ async fn move_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
         let mut row = of_chunk(catalog.view.table(chunk.table)?, chunk);
         row.extend([
             text(&of.reason),
-            text(if of.is_running { "running" } else { "waiting" }),
+            text(of.state().name()),
             names(&catalog, &of.from),
             names(&catalog, &of.to),
             count(of.bytes_done),
@@ -223,6 +230,21 @@ async fn move_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
         Some(row)
     };
     Ok(placement.moves.iter().filter_map(row).collect())
+}
+
+fn damage_columns() -> Columns {
+    OF_CHUNK.into_iter().chain([("node_name", Text), ("detail", Text)]).collect()
+}
+
+async fn damage_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
+    let (_, placement) = ask_leader(&catalog).await?;
+    let row = |of: &wire::DamagedCopy| {
+        let chunk = catalog.view.chunk(ChunkId(of.chunk))?;
+        let mut row = of_chunk(catalog.view.table(chunk.table)?, chunk);
+        row.extend([text(node_name(&catalog, NodeId(of.node))), text(&of.detail)]);
+        Some(row)
+    };
+    Ok(placement.damaged.iter().filter_map(row).collect())
 }
 
 async fn ask_leader(catalog: &StatementCatalog) -> Result<(Vec<wire::NodeStatus>, wire::PlacementStatus), Refusal> {

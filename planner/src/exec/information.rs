@@ -6,7 +6,7 @@ use arrow::datatypes::{DataType, IntervalMonthDayNano};
 use datafusion::catalog::TableProvider;
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
-use meridian_proto::catalog::{Chunk, Hypertable, Table};
+use meridian_proto::catalog::{Chunk, Dimension, Division, Hypertable, Table};
 use meridian_proto::compression::Compression;
 use meridian_proto::role::BOOTSTRAP_NAME;
 use meridian_proto::time::US_PER_DAY;
@@ -117,7 +117,7 @@ fn hypertables(catalog: &StatementCatalog) -> Vec<Row> {
             text(&table.namespace),
             text(&table.name),
             text(owner_of(catalog, table)),
-            small(1 + hypertable.space.len()),
+            small(1 + hypertable.further_dimensions().len()),
             count(catalog.chunks_of(table).len() as u64),
             ScalarValue::Boolean(Some(hypertable.compression.is_some())),
             ScalarValue::Boolean(Some(true)),
@@ -180,43 +180,33 @@ fn dimensions(catalog: &StatementCatalog) -> Vec<Row> {
     let mut rows = Vec::new();
     for table in of_hypertables(catalog) {
         let Some(hypertable) = table.hypertable() else { continue };
-        let name = |number: u64, column: ColumnId| {
-            let type_name = column_type(&table, column).map(ToString::to_string);
-            vec![
-                text(&table.namespace),
-                text(&table.name),
-                count(number),
-                column_name(&table, column),
-                ScalarValue::Utf8(type_name),
-            ]
-        };
-        let mut time = name(1, hypertable.time_column);
-        let (interval, integer) = if is_integer(column_type(&table, hypertable.time_column)) {
-            (None, Some(hypertable.chunk_interval_us))
-        } else {
-            (Some(interval_of(hypertable.chunk_interval_us)), None)
-        };
-        time.extend([
-            text("Time"),
-            ScalarValue::IntervalMonthDayNano(interval),
-            ScalarValue::Int64(integer),
-            ScalarValue::Utf8(catalog.integer_now_of(&table).and_then(|name| Some(Name::parse(&name).ok()?.name))),
-            ScalarValue::Int16(None),
-        ]);
-        rows.push(time);
-        for (number, dimension) in (2..).zip(&hypertable.space) {
-            let mut space = name(number, dimension.column);
-            space.extend([
-                text("Space"),
-                ScalarValue::IntervalMonthDayNano(None),
-                ScalarValue::Int64(None),
-                NULL_TEXT,
-                small(dimension.cells as usize),
-            ]);
-            rows.push(space);
-        }
+        let first =
+            Dimension { column: hypertable.time_column, division: Division::Interval(hypertable.chunk_interval_us) };
+        let all = std::iter::once(first).chain(hypertable.further_dimensions());
+        rows.extend((1..).zip(all).map(|(number, dimension)| dimension_row(catalog, &table, number, dimension)));
     }
     rows
+}
+
+fn dimension_row(catalog: &StatementCatalog, table: &Table, number: u64, dimension: Dimension) -> Row {
+    let sql_type = column_type(table, dimension.column);
+    let (kind, width, partitions) = match dimension.division {
+        Division::Interval(width) => ("Time", Some(width), ScalarValue::Int16(None)),
+        Division::Partitions(partitions) => ("Space", None, small(partitions as usize)),
+    };
+    let integer_now = catalog.integer_now_of(table).filter(|_| number == 1);
+    vec![
+        text(&table.namespace),
+        text(&table.name),
+        count(number),
+        column_name(table, dimension.column),
+        ScalarValue::Utf8(sql_type.map(ToString::to_string)),
+        text(kind),
+        ScalarValue::IntervalMonthDayNano(width.filter(|_| !is_integer(sql_type)).map(interval_of)),
+        ScalarValue::Int64(width.filter(|_| is_integer(sql_type))),
+        ScalarValue::Utf8(integer_now.and_then(|name| Some(Name::parse(&name).ok()?.name))),
+        partitions,
+    ]
 }
 
 /// An interval with whole days as days, as TimescaleDB shows it.

@@ -278,6 +278,7 @@ pub(crate) mod tests {
             past_intervals: vec![],
             integer_now: None,
             space: vec![SpaceDimension { column: ColumnId(2), cells: 4 }],
+            declared: vec![],
             compression: None,
         });
         table(20_000, "metrics", columns, kind)

@@ -67,7 +67,7 @@ impl StatementCatalog {
         table.or_else(stored).or_else(chunk).ok_or_else(missing)
     }
 
-    pub(super) fn named_chunk(&self, Name { schema, name }: &Name) -> Option<Relation> {
+    pub(crate) fn named_chunk(&self, Name { schema, name }: &Name) -> Option<Relation> {
         let (_, id) = parse_chunk_name(name).filter(|_| schema.as_deref() == Some(INTERNAL))?;
         // Compared with the chunk's real name. Others could be parsed to the same numbers, such as one with leading
         // zeros.

@@ -70,6 +70,7 @@ impl Session {
             | Statement::Continuous(_)
             | Statement::DropTable { .. }
             | Statement::ChangeTable(_)
+            | Statement::ChangeSpace(_)
             | Statement::CreateObject(_)
             | Statement::AlterObject(_)
             | Statement::DropObjects(_)

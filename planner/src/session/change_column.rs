@@ -377,7 +377,8 @@ fn referring_to_column(catalog: &StatementCatalog, table: TableId, column: Colum
 /// compression settings.
 fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: &str) -> Result<(), SqlError> {
     let Some(hypertable) = table.hypertable() else { return Ok(()) };
-    let mut used: BTreeSet<ColumnId> = hypertable.space.iter().map(|dimension| dimension.column).collect();
+    let mut used: BTreeSet<ColumnId> =
+        hypertable.further_dimensions().iter().map(|dimension| dimension.column).collect();
     used.insert(hypertable.time_column);
     if let Some(compression) = &hypertable.compression {
         used.extend(&compression.segment_by);

@@ -1,20 +1,24 @@
-//! `add_dimension` and `set_number_partitions`. The slots of existing chunks cannot change, so only an empty
-//! hypertable gets other ones.
+//! `add_dimension` and `set_number_partitions`. A space key stays in one slot for all times, so only an empty
+//! hypertable gets other slots. A later number of partitions and further range dimensions are only recorded.
 
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, BooleanArray, Int32Array, RecordBatch, StringArray};
-use meridian_proto::catalog::{Hypertable, Table};
+use meridian_hyperfunctions::quote_identifier;
+use meridian_proto::ColumnId;
+use meridian_proto::catalog::{Dimension, Division, Hypertable, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::columns::schema_of;
+use super::ddl::named_column;
+use super::hypertable::{Seals, check_range_type, interval_of};
 use super::transaction::Moment;
 use super::workspace::path;
 use crate::error::SqlError;
 use crate::outcome::{Outcome, record_field};
-use crate::sql::statement::SpaceCall;
+use crate::sql::statement::{Partitioning, SpaceCall};
 use crate::stream::ready;
 
 impl Session {
@@ -31,7 +35,7 @@ impl Session {
         let Some(hypertable) = table.hypertable() else {
             return Err(SqlError::new("TS001", format!("table \"{}\" is not a hypertable", table.name)));
         };
-        if let Some(column) = call.added.as_ref().filter(|column| is_dimension(&table, hypertable, column)) {
+        if let Some(column) = call.added.as_ref().filter(|column| position_of(&table, hypertable, column).is_some()) {
             let message = format!("column \"{column}\" is already a dimension");
             if !call.if_not_exists {
                 return Err(SqlError::new("TS160", message));
@@ -39,41 +43,65 @@ impl Session {
             self.notice("NOTICE", "TS160", format!("{message}, skipping"));
             return answer(call, &table, hypertable, false);
         }
-        let (namespace, name) = (table.namespace.clone(), table.name.clone());
-        let change = DimensionChange::Space(changed_space(call, &table, hypertable)?);
-        let change = ChangeDimensions { namespace, table: name, change, sealed: vec![] };
-        let not_empty = || {
-            let message = format!("hypertable \"{}\" has tuples or empty chunks", table.name);
-            SqlError::unsupported(message).with_detail(
-                "It is not possible to change the hash dimensions of a hypertable that has rows. Please truncate the \
-                 table.",
-            )
-        };
-        if self.has_rows(&table, &moment, cancel).await? {
-            if call.added.is_some() {
-                return Err(not_empty());
+        let dimension = dimension_of(call, &table, hypertable)?;
+        let mut changed = hypertable.clone();
+        changed.declared = hypertable.further_dimensions();
+        changed.declare(&[dimension]);
+        match (dimension.division, self.has_rows(&table, &moment, cancel).await?) {
+            (_, true) if call.added.is_some() => return Err(not_empty(&table)),
+            (_, true) => {
+                let (name, slots) = (&table.name, table.space_cells().iter().product::<u32>());
+                let message =
+                    format!("hypertable \"{name}\" has rows and keeps its {slots} slots, also for new chunks");
+                self.notice("NOTICE", "00000", message);
             }
-            let message = format!(
-                "hypertable \"{}\" keeps its partitions, which move between data nodes as they are",
-                table.name
-            );
-            self.notice("NOTICE", "00000", message);
-            return answer(call, &table, hypertable, false);
+            (Division::Partitions(_), false) => self.change_slots(&table, &changed.declared, &moment, cancel).await?,
+            (Division::Interval(_), false) => self.add_range(&table, dimension.column, cancel).await?,
         }
-        if let Some(open) = self.transaction.as_mut().filter(|open| !open.overlay.created.contains(&table.id)) {
-            open.push(&catalog.view, Command::ChangeDimensions(change));
-        } else {
-            let command = |stored: &Table, sealed| {
-                Command::ChangeDimensions(ChangeDimensions {
-                    namespace: stored.namespace.clone(),
-                    table: stored.name.clone(),
-                    sealed,
-                    ..change.clone()
-                })
-            };
-            self.propose_sealed(&table, command, not_empty, moment.version, cancel).await?;
-        }
+        changed.declared.retain(|dimension| !hypertable.declared.contains(dimension));
+        self.declare_dimensions(&table, changed.declared)?;
         answer(call, &table, hypertable, true)
+    }
+
+    /// Gives an empty table the slots of these dimensions: a table of this transaction now, any other at the commit.
+    async fn change_slots(
+        &mut self,
+        table: &Table,
+        dimensions: &[Dimension],
+        moment: &Moment,
+        cancel: &CancellationToken,
+    ) -> Result<(), SqlError> {
+        let hashed = |of: &Dimension| match of.division {
+            Division::Partitions(count) => Some((column_name(table, of.column), Some(count))),
+            Division::Interval(_) => None,
+        };
+        let change = DimensionChange::Space(dimensions.iter().filter_map(hashed).collect());
+        if !self.open_mut()?.overlay.created.contains(&table.id) {
+            return self.keep(command(table, change, vec![]));
+        }
+        let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);
+        self.propose_sealed(table, sealed, || not_empty(table), moment.version, cancel).await.map(drop)
+    }
+
+    /// Forbids NULL in the column of a new range dimension, as TimescaleDB does.
+    async fn add_range(&mut self, table: &Table, column: ColumnId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        let name = column_name(table, column);
+        let alter = format!("ALTER TABLE {} ALTER COLUMN {} SET NOT NULL", path(table), quote_identifier(&name));
+        for statement in self.parse(&alter)? {
+            Box::pin(self.dispatch(&statement, &[], cancel)).await?;
+        }
+        let message = format!("range dimension \"{name}\" is recorded, but only the first one divides chunks");
+        self.notice("NOTICE", "00000", message);
+        Ok(())
+    }
+
+    /// Keeps declarations for the commit, and shows them to the transaction.
+    fn declare_dimensions(&mut self, table: &Arc<Table>, dimensions: Vec<Dimension>) -> Result<(), SqlError> {
+        let shown = self.open_mut()?.overlay.altered.entry(table.id).or_insert_with(|| Arc::clone(table));
+        if let TableKind::Hypertable(hypertable) = &mut Arc::make_mut(shown).kind {
+            hypertable.declare(&dimensions);
+        }
+        self.keep(command(table, DimensionChange::Declare(dimensions), vec![]))
     }
 
     /// Whether a table has a row that the statement sees.
@@ -90,43 +118,57 @@ impl Session {
     }
 }
 
-fn column_name(table: &Table, column: meridian_proto::ColumnId) -> String {
+fn command(table: &Table, change: DimensionChange, sealed: Seals) -> Command {
+    let (namespace, table) = (table.namespace.clone(), table.name.clone());
+    Command::ChangeDimensions(ChangeDimensions { namespace, table, change, sealed })
+}
+
+fn not_empty(table: &Table) -> SqlError {
+    SqlError::unsupported(format!("hypertable \"{}\" has tuples or empty chunks", table.name))
+        .with_detail("Only a hypertable without rows can get another dimension.")
+}
+
+fn column_name(table: &Table, column: ColumnId) -> String {
     table.schema.column(column).map(|column| column.name.clone()).unwrap_or_default()
 }
 
-fn is_dimension(table: &Table, hypertable: &Hypertable, name: &str) -> bool {
-    let column = table.schema.columns.iter().find(|column| column.name == name).map(|column| column.id);
-    column.is_some_and(|id| id == hypertable.time_column || hypertable.space.iter().any(|space| space.column == id))
+/// Position of a column among all dimensions, from 0.
+fn position_of(table: &Table, hypertable: &Hypertable, name: &str) -> Option<usize> {
+    let further = hypertable.further_dimensions().into_iter().map(|dimension| dimension.column);
+    std::iter::once(hypertable.time_column).chain(further).position(|column| column_name(table, column) == name)
 }
 
-/// All hash dimensions after the call.
-fn changed_space(
-    call: &SpaceCall,
-    table: &Table,
-    hypertable: &Hypertable,
-) -> Result<Vec<(String, Option<u32>)>, SqlError> {
-    let mut space: Vec<(String, Option<u32>)> =
-        hypertable.space.iter().map(|space| (column_name(table, space.column), Some(space.cells))).collect();
-    if let Some(column) = &call.added {
-        if table.schema.position(column).is_none() {
-            return Err(SqlError::new("42703", format!("column \"{column}\" does not exist")));
+/// The dimension that a call adds or changes.
+fn dimension_of(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Result<Dimension, SqlError> {
+    let name = call.added.clone().map_or_else(|| hashed_column(call, table, hypertable), Ok)?;
+    let column = named_column(table, &name)?;
+    let division = match call.partitioning {
+        Partitioning::Hash(count) => Division::Partitions(count),
+        Partitioning::Range(interval) => {
+            check_range_type(column)?;
+            Division::Interval(interval_of(interval, &column.sql_type)?)
         }
-        space.push((column.clone(), Some(call.partitions)));
-        return Ok(space);
-    }
-    if call.dimension.is_none() && space.len() > 1 {
-        let message = format!("hypertable \"{}\" has multiple space dimensions", table.name);
-        return Err(SqlError::new("22023", message).with_hint("An explicit dimension name must be specified."));
-    }
-    let is_it = |(name, _): &&mut (String, _)| call.dimension.as_ref().is_none_or(|dimension| dimension == name);
-    match space.iter_mut().find(is_it) {
-        Some((_, cells)) => *cells = Some(call.partitions),
-        None => {
+    };
+    Ok(Dimension { column: column.id, division })
+}
+
+/// The column whose number of partitions a call sets.
+fn hashed_column(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Result<String, SqlError> {
+    let hashed =
+        hypertable.further_dimensions().into_iter().filter(|of| matches!(of.division, Division::Partitions(_)));
+    let is_meant = |name: &String| call.dimension.as_ref().is_none_or(|dimension| dimension == name);
+    let mut names = hashed.map(|of| column_name(table, of.column)).filter(is_meant);
+    match (names.next(), names.next()) {
+        (Some(name), None) => Ok(name),
+        (Some(_), Some(_)) => {
+            let message = format!("hypertable \"{}\" has multiple space dimensions", table.name);
+            Err(SqlError::new("22023", message).with_hint("An explicit dimension name must be specified."))
+        }
+        (None, _) => {
             let message = format!("hypertable \"{}\" does not have a matching dimension", table.name);
-            return Err(SqlError::new("TS002", message));
+            Err(SqlError::new("TS002", message))
         }
     }
-    Ok(space)
 }
 
 /// The row that TimescaleDB's function returns. A dimension's id is its number within the table.
@@ -138,8 +180,7 @@ fn answer(call: &SpaceCall, table: &Table, hypertable: &Hypertable, created: boo
         let batch = RecordBatch::try_new(Arc::clone(&schema), vec![text("")])?;
         return Ok(Outcome::Rows { columns, schema, rows: ready(batch), tag: "SELECT" });
     };
-    let place = hypertable.space.iter().position(|space| column_name(table, space.column) == *column);
-    let id = 2 + place.unwrap_or(hypertable.space.len()) as i32;
+    let id = 1 + position_of(table, hypertable, column).unwrap_or(1 + hypertable.further_dimensions().len()) as i32;
     let arrays: Vec<ArrayRef> = if call.as_table {
         let id: ArrayRef = Arc::new(Int32Array::from(vec![id]));
         let created: ArrayRef = Arc::new(BooleanArray::from(vec![created]));

@@ -9,6 +9,7 @@ use futures::StreamExt;
 use meridian_client::cluster::{CatalogView, Sealed};
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
+use meridian_proto::schema::Column;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, SqlType};
@@ -26,7 +27,7 @@ use crate::sql::syntax::parse_query_text;
 use crate::stream::{check, ready};
 
 /// Sealed chunks with their epochs.
-type Seals = Vec<(ChunkId, Epoch)>;
+pub(super) type Seals = Vec<(ChunkId, Epoch)>;
 
 /// Maximum number of attempts to seal the chunks of a table that is being written to.
 const SEAL_TRIES_MAX: u32 = 5;
@@ -75,7 +76,7 @@ impl Session {
             self.notice("NOTICE", "TS110", format!("{message}, skipping"));
             return answer(call, &table, hypertable.id, false);
         }
-        let command = command_of(call, &table)?;
+        let command = command_of(call, &table, self.settings().replication_factor())?;
         let partitioned = partitioned(&table, &command, &catalog)?;
         let has_rows = self.has_rows(&table, &moment, cancel).await?;
         if has_rows && !call.migrate_data {
@@ -112,7 +113,7 @@ impl Session {
         let catalog = self.describing_catalog(false).await?;
         let table = catalog.target(&call.table)?;
         catalog.check_table_owner(&table)?;
-        let command = command_of(call, &table)?;
+        let command = command_of(call, &table, self.settings().replication_factor())?;
         let sealed = |stored: &Table, sealed| {
             Command::CreateHypertable(CreateHypertable {
                 namespace: stored.namespace.clone(),
@@ -179,10 +180,13 @@ impl Session {
     fn adopt_dimensions(&mut self, table: &Table, view: &CatalogView) -> Result<(), SqlError> {
         let Some(stored) = view.table(table.id) else { return Ok(()) };
         let compression = table.hypertable().and_then(|hypertable| hypertable.compression.clone());
+        let declared = table.hypertable().map(|hypertable| hypertable.declared.clone()).unwrap_or_default();
         let mut table = Table { kind: stored.kind.clone(), group: stored.group, ..table.clone() };
         table.schema.version = stored.schema.version;
+        table.replication_factor = stored.replication_factor;
         if let TableKind::Hypertable(hypertable) = &mut table.kind {
             hypertable.compression = compression;
+            hypertable.declared = declared;
             table.schema.columns.iter_mut().for_each(|column| column.not_null |= column.id == hypertable.time_column);
         }
         table.check_keys()?;
@@ -251,6 +255,7 @@ fn partitioned(table: &Table, command: &CreateHypertable, catalog: &StatementCat
         past_intervals: vec![],
         integer_now: None,
         space,
+        declared: vec![],
         compression: None,
     };
     let partitioned = Table { kind: TableKind::Hypertable(hypertable), ..table.clone() };
@@ -263,18 +268,15 @@ fn not_empty(table: &str) -> SqlError {
         .with_hint("Add migrate_data => true to keep its rows.")
 }
 
-fn command_of(call: &HypertableCall, table: &Table) -> Result<CreateHypertable, SqlError> {
+fn command_of(call: &HypertableCall, table: &Table, default_factor: Option<i64>) -> Result<CreateHypertable, SqlError> {
     let missing = |name: &str| SqlError::new("42703", format!("column \"{name}\" does not exist"));
     let time = table.schema.columns.iter().find(|column| column.name == call.time_column);
     let time = time.ok_or_else(|| missing(&call.time_column))?;
-    if !time.sql_type.is_time() {
-        let message = format!("invalid type for dimension \"{}\"", call.time_column);
-        return Err(SqlError::new("42804", message).with_hint("Use an integer, timestamp, or date type."));
-    }
+    check_range_type(time)?;
     for (name, _) in &call.space {
         table.schema.position(name).ok_or_else(|| missing(name))?;
     }
-    let replication_factor = match call.replication_factor {
+    let replication_factor = match call.replication_factor.or(default_factor) {
         None => None,
         Some(factor) => Some(u16::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
             SqlError::new("22023", "invalid replication factor")
@@ -294,8 +296,16 @@ fn command_of(call: &HypertableCall, table: &Table) -> Result<CreateHypertable, 
     })
 }
 
+pub(super) fn check_range_type(column: &Column) -> Result<(), SqlError> {
+    if column.sql_type.is_time() {
+        return Ok(());
+    }
+    let message = format!("invalid type for dimension \"{}\"", column.name);
+    Err(SqlError::new("42804", message).with_hint("Use an integer, timestamp, or date type."))
+}
+
 /// The chunk interval in units of the time column.
-fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64, SqlError> {
+pub(super) fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64, SqlError> {
     let is_integer = matches!(time, SqlType::Int2 | SqlType::Int4 | SqlType::Int8);
     let width = match interval {
         ChunkInterval::Us(_) if is_integer => {

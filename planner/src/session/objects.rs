@@ -19,6 +19,7 @@ use super::ddl::{done, named_column};
 use super::dependents::check_no_cycle;
 use crate::error::SqlError;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
+use crate::exec::relation::Relation;
 use crate::outcome::Outcome;
 use crate::sql::statement::{CreateObject, DropObjects, Dropped, Name, NewObject, TEMPORARY};
 use crate::sql::syntax::parse_query_text;
@@ -145,8 +146,13 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("DROP TABLE")?;
         let catalog = self.catalog_now(cancel).await?;
-        let mut tables = Vec::new();
+        let (mut tables, mut chunks) = (Vec::new(), Vec::new());
         for name in names {
+            if let Some(Relation::Chunk(table, chunk)) = catalog.named_chunk(name) {
+                catalog.check_table_owner(&table)?;
+                chunks.push((table, chunk));
+                continue;
+            }
             match catalog.target(name) {
                 Err(error) if error.sqlstate == "42P01" => {
                     self.skip_if(if_exists, SqlError::new("42P01", format!("table \"{}\" does not exist", name.name)))?
@@ -157,6 +163,9 @@ impl Session {
         tables.iter().try_for_each(|table| catalog.check_table_owner(table))?;
         self.check_unclaimed(&catalog.view)?;
         self.remove_tables(&tables, cascade, cancel).await?;
+        for (table, chunk) in chunks {
+            catalog.drop_chunks(&table, &[chunk]).await?;
+        }
         Ok(done("DROP TABLE"))
     }
 

@@ -47,7 +47,7 @@ impl Session {
                 self.drop_tables(names, *if_exists, *cascade, cancel).await
             }
             Statement::CreateHypertable(call) => self.create_hypertable(call, cancel).await,
-            Statement::ChangeSpace(call) => self.change_space(call, cancel).await,
+            Statement::ChangeSpace(call) => Box::pin(self.change_space(call, cancel)).await,
             Statement::ComputedCall(call) => Box::pin(self.computed_call(call, parameters, cancel)).await,
             Statement::Continuous(statement) => Box::pin(self.continuous(statement, cancel)).await,
             Statement::AlterTable(alter) => self.alter_table(alter, cancel).await,

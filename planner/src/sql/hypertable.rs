@@ -1,5 +1,5 @@
 //! Calls that turn a table into a hypertable, `create_hypertable` and `create_distributed_hypertable`, and those that
-//! change its hash dimensions, `add_dimension` and `set_number_partitions`. Arguments may be
+//! change its dimensions, `add_dimension` and `set_number_partitions`. Arguments may be
 //! positional or named, in the classic form or in the one with `by_range` and `by_hash`. The calls are found in a
 //! SELECT before anything is planned.
 
@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 use meridian_pgtypes::parse_interval;
 use meridian_proto::time::US_PER_DAY;
 
-use super::statement::{ChunkInterval, ComputedCall, HypertableCall, Name, SpaceCall, Statement};
+use super::statement::{ChunkInterval, ComputedCall, HypertableCall, Name, Partitioning, SpaceCall, Statement};
 use crate::error::SqlError;
 
 const CLASSIC: [&str; 17] = [
@@ -179,24 +179,17 @@ fn parse_space_call(adds: bool, as_table: bool, args: &[FunctionArg]) -> Result<
     let mut given = Arguments::read(function, names, args)?;
     let relation = given.text("hypertable")?.ok_or_else(|| SqlError::new("22023", "hypertable cannot be NULL"))?;
     let (mut added, mut partitions) = (given.text("column_name")?, given.integer("number_partitions")?);
+    let mut interval = given.chunk_interval()?;
     match given.take("dimension") {
         Some(Argument::Hash { column, partitions: cells }) => {
             (added, partitions) = (Some(column), cells.map(i64::from));
         }
-        Some(Argument::Range { .. }) => return Err(one_time_dimension()),
+        Some(Argument::Range { column, interval: width }) => (added, interval) = (Some(column), width),
         _ => {}
-    }
-    if given.take("chunk_time_interval").is_some_and(|interval| interval != Argument::Null) {
-        return Err(if partitions.is_some() {
-            SqlError::new("22023", "cannot specify both the number of partitions and an interval")
-        } else {
-            one_time_dimension()
-        });
     }
     if adds && added.is_none() {
         return Err(SqlError::new("22023", "column_name cannot be NULL"));
     }
-    let missing = || SqlError::new("22023", "cannot omit both the number of partitions and the interval");
     let call = SpaceCall {
         function,
         as_table,
@@ -204,16 +197,20 @@ fn parse_space_call(adds: bool, as_table: bool, args: &[FunctionArg]) -> Result<
         table: Name::parse(&relation)?,
         added,
         dimension: given.text("dimension_name")?,
-        partitions: partition_count(partitions.ok_or_else(missing)?)?,
+        partitioning: partitioning(partitions, interval)?,
         if_not_exists: given.bool("if_not_exists")?.unwrap_or(false),
     };
     given.refuse_rest()?;
     Ok(call)
 }
 
-fn one_time_dimension() -> SqlError {
-    SqlError::unsupported("a hypertable with several time dimensions is not supported")
-        .with_hint("Use a number of partitions, or by_hash.")
+fn partitioning(partitions: Option<i64>, interval: Option<ChunkInterval>) -> Result<Partitioning, SqlError> {
+    match (partitions, interval) {
+        (Some(count), None) => partition_count(count).map(Partitioning::Hash),
+        (None, Some(interval)) => Ok(Partitioning::Range(interval)),
+        (None, None) => Err(SqlError::new("22023", "cannot omit both the number of partitions and the interval")),
+        _ => Err(SqlError::new("22023", "cannot specify both the number of partitions and an interval")),
+    }
 }
 
 fn place_arguments(
@@ -329,13 +326,7 @@ impl Arguments {
     fn classic_dimensions(&mut self, call: &mut HypertableCall) -> Result<(), SqlError> {
         let time = self.text("time_column_name")?;
         call.time_column = time.ok_or_else(|| SqlError::new("22023", "time column cannot be NULL"))?;
-        call.interval = match self.take("chunk_time_interval") {
-            None | Some(Argument::Null) => None,
-            Some(Argument::IntervalUs(us)) => Some(ChunkInterval::Us(us)),
-            Some(Argument::Integer(number)) => Some(ChunkInterval::Integer(number)),
-            Some(Argument::Text(text)) => Some(ChunkInterval::Us(interval_us(&text)?)),
-            Some(_) => return Err(SqlError::new("22023", "invalid interval type for chunk_time_interval")),
-        };
+        call.interval = self.chunk_interval()?;
         let partitions = self.integer("number_partitions")?;
         if let Some(column) = self.text("partitioning_column")? {
             if partitions.is_none() && self.function == "create_hypertable" {
@@ -347,6 +338,16 @@ impl Arguments {
             call.space.push((column, partitions));
         }
         Ok(())
+    }
+
+    fn chunk_interval(&mut self) -> Result<Option<ChunkInterval>, SqlError> {
+        Ok(match self.take("chunk_time_interval") {
+            None | Some(Argument::Null) => None,
+            Some(Argument::IntervalUs(us)) => Some(ChunkInterval::Us(us)),
+            Some(Argument::Integer(number)) => Some(ChunkInterval::Integer(number)),
+            Some(Argument::Text(text)) => Some(ChunkInterval::Us(interval_us(&text)?)),
+            Some(_) => return Err(SqlError::new("22023", "invalid interval type for chunk_time_interval")),
+        })
     }
 
     /// Refuses all remaining arguments that are not NULL.
@@ -578,14 +579,17 @@ mod tests {
     #[test]
     fn hash_dimensions_are_added_in_both_forms_and_get_other_numbers() {
         let space = |sql: &str| match parse(sql).unwrap().remove(0) {
-            Statement::ChangeSpace(call) => (call.added.clone(), call.dimension.clone(), call.partitions),
+            Statement::ChangeSpace(call) => (call.added.clone(), call.dimension.clone(), call.partitioning),
             other => panic!("{other:?}"),
         };
         let device = || Some("device".to_owned());
-        assert_eq!(space("SELECT add_dimension('t', 'device', 4)"), (device(), None, 4));
-        assert_eq!(space("SELECT * FROM add_dimension('t', by_hash('device', 5))"), (device(), None, 5));
-        assert_eq!(space("SELECT set_number_partitions('t', 6, 'device')"), (None, device(), 6));
-        assert_eq!(refused("SELECT add_dimension('t', by_range('other'))").sqlstate, "0A000");
+        assert_eq!(space("SELECT add_dimension('t', 'device', 4)"), (device(), None, Partitioning::Hash(4)));
+        assert_eq!(
+            space("SELECT * FROM add_dimension('t', by_hash('device', 5))"),
+            (device(), None, Partitioning::Hash(5))
+        );
+        assert_eq!(space("SELECT set_number_partitions('t', 6, 'device')"), (None, device(), Partitioning::Hash(6)));
+        assert_eq!(refused("SELECT add_dimension('t', by_range('other'))").sqlstate, "22023");
         assert_eq!(refused("SELECT add_dimension('t', 'device')").sqlstate, "22023");
         assert_eq!(refused("SELECT set_number_partitions('t', 0)").sqlstate, "22023");
     }

@@ -491,15 +491,22 @@ pub struct SpaceCall {
     pub function: &'static str,
     /// Whether the result has several columns, as for `SELECT * FROM f(...)`. `SELECT f(...)` returns a single record.
     pub as_table: bool,
-    /// Whether the call has the form with `by_hash`, which returns only (dimension_id, created).
+    /// Whether the call has the form with `by_hash` or `by_range`, which returns only (dimension_id, created).
     pub generalized: bool,
     pub table: Name,
     /// Column of the new dimension; `None` for `set_number_partitions`.
     pub added: Option<String>,
     /// Dimension that gets another number of partitions; `None` for the only one.
     pub dimension: Option<String>,
-    pub partitions: u32,
+    pub partitioning: Partitioning,
     pub if_not_exists: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Partitioning {
+    /// Number of partitions.
+    Hash(u32),
+    Range(ChunkInterval),
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

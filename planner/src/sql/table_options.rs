@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
-use meridian_proto::catalog::Table;
+use meridian_proto::catalog::{Dimension, Division, Table};
 use meridian_proto::compression::OrderBy;
 use meridian_proto::time::US_PER_DAY;
 
@@ -14,11 +14,12 @@ use super::statement::Name;
 use super::tokens::Cursor;
 use crate::error::SqlError;
 
-const NAMES: [&str; 9] = [
+const NAMES: [&str; 10] = [
     "hypertable",
     "partition_column",
     "chunk_interval",
     "hash_partitions",
+    "range_partitions",
     "replication_factor",
     "create_default_indexes",
     "columnstore",
@@ -66,7 +67,7 @@ pub(crate) fn script(options: &Options, table: &Name) -> Result<String, SqlError
     let path = path.join(".");
     let time =
         options.get("partition_column").ok_or_else(|| invalid("a hypertable needs timescaledb.partition_column"))?;
-    let mut hashed = hash_partitions(options)?.into_iter();
+    let mut hashed = partitions(options, "hash_partitions")?.into_iter();
     let mut arguments = vec![literal(&path), literal(time)];
     arguments.extend(hashed.next());
     if let Some(text) = options.get("chunk_interval") {
@@ -81,7 +82,9 @@ pub(crate) fn script(options: &Options, table: &Name) -> Result<String, SqlError
     arguments
         .extend(flag(options, "create_default_indexes")?.map(|is_on| format!("create_default_indexes => {is_on}")));
     let mut statements = vec![format!("SELECT create_hypertable({})", arguments.join(", "))];
-    statements.extend(hashed.map(|dimension| format!("SELECT add_dimension({}, {dimension})", literal(&path))));
+    let ranges = partitions(options, "range_partitions")?.into_iter().map(|range| format!("by_range({range})"));
+    statements
+        .extend(hashed.chain(ranges).map(|dimension| format!("SELECT add_dimension({}, {dimension})", literal(&path))));
     statements.extend(compression(options)?.map(|settings| format!("ALTER TABLE {path} SET ({settings})")));
     Ok(statements.join("; "))
 }
@@ -91,12 +94,19 @@ pub(crate) fn shown(table: &Table) -> Option<Vec<String>> {
     let hypertable = table.hypertable()?;
     let time = table.schema.column(hypertable.time_column)?;
     let name = |id| table.schema.column(id).map(|column| quote_identifier(&column.name)).unwrap_or_default();
-    let hashed: Vec<_> = hypertable.space.iter().map(|of| format!("{} {}", name(of.column), of.cells)).collect();
+    let (mut hashed, mut ranges) = (Vec::new(), Vec::new());
+    for Dimension { column, division } in hypertable.further_dimensions() {
+        match division {
+            Division::Partitions(count) => hashed.push(format!("{} {count}", name(column))),
+            Division::Interval(width) => ranges.push(format!("{} {width}", name(column))),
+        }
+    }
     let mut options = vec![
         ("hypertable", "true".to_owned()),
         ("partition_column", time.name.clone()),
         ("chunk_interval", shown_width(hypertable.chunk_interval_us, time.sql_type.arrow().is_integer())),
         ("hash_partitions", hashed.join(", ")),
+        ("range_partitions", ranges.join(", ")),
     ];
     if table.replication_factor > 1 {
         options.push(("replication_factor", table.replication_factor.to_string()));
@@ -111,15 +121,15 @@ pub(crate) fn shown(table: &Table) -> Option<Vec<String>> {
 }
 
 /// Reads `device 4, site 2`. Returns each dimension as two arguments of a call.
-fn hash_partitions(options: &Options) -> Result<Vec<String>, SqlError> {
+fn partitions(options: &Options, name: &str) -> Result<Vec<String>, SqlError> {
     let dimension = |cursor: &mut Cursor| -> Result<String, SqlError> {
         let column = cursor.identifier()?;
-        let count: u32 = value(cursor)?.parse().map_err(|_| cursor.error())?;
+        let count: u64 = value(cursor)?.parse().map_err(|_| cursor.error())?;
         Ok(format!("{}, {count}", literal(&column)))
     };
-    column_list(options.get("hash_partitions").map_or("", String::as_str), dimension).ok_or_else(|| {
-        invalid("invalid value for timescaledb.hash_partitions")
-            .with_hint("Write columns and counts: 'device 4, site 2'.")
+    column_list(options.get(name).map_or("", String::as_str), dimension).ok_or_else(|| {
+        invalid(format!("invalid value for timescaledb.{name}"))
+            .with_hint("Write columns and numbers: 'device 4, site 2'.")
     })
 }
 

@@ -2,8 +2,8 @@
 
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::{
-    CatalogDelta, Cell, Chunk, ChunkState, Hypertable, Node, NodeRole, NodeState, Noun, NounKey, PastInterval,
-    PlacementGroup, Setting, SpaceDimension, Standing, Table, TableKind,
+    CatalogDelta, Cell, Chunk, ChunkState, Dimension, Division, Hypertable, Node, NodeRole, NodeState, Noun, NounKey,
+    PastInterval, PlacementGroup, Setting, SpaceDimension, Standing, Table, TableKind,
 };
 use crate::compression::{Compression, OrderBy};
 use crate::ids::{
@@ -81,6 +81,28 @@ impl TryFrom<wire::SpaceDimension> for SpaceDimension {
     }
 }
 
+impl From<Dimension> for wire::Dimension {
+    fn from(dimension: Dimension) -> Self {
+        let division = match dimension.division {
+            Division::Partitions(count) => wire::dimension::Division::Partitions(count),
+            Division::Interval(width) => wire::dimension::Division::Interval(width),
+        };
+        Self { column: dimension.column.0.into(), division: Some(division) }
+    }
+}
+
+impl TryFrom<wire::Dimension> for Dimension {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::Dimension) -> Result<Self, ConvertError> {
+        let division = match required(wire.division, "division of a dimension")? {
+            wire::dimension::Division::Partitions(count) => Division::Partitions(count),
+            wire::dimension::Division::Interval(width) => Division::Interval(width),
+        };
+        Ok(Self { column: ColumnId(narrow(wire.column, "column id")?), division })
+    }
+}
+
 impl From<Hypertable> for wire::Hypertable {
     fn from(hypertable: Hypertable) -> Self {
         Self {
@@ -90,6 +112,7 @@ impl From<Hypertable> for wire::Hypertable {
             past_intervals: into_all(hypertable.past_intervals),
             integer_now: hypertable.integer_now,
             space: into_all(hypertable.space),
+            declared: into_all(hypertable.declared),
             compression: hypertable.compression.map(Into::into),
         }
     }
@@ -109,6 +132,7 @@ impl TryFrom<wire::Hypertable> for Hypertable {
             past_intervals: convert_all(wire.past_intervals)?,
             integer_now: wire.integer_now,
             space: convert_all(wire.space)?,
+            declared: convert_all(wire.declared)?,
             compression: wire.compression.map(TryInto::try_into).transpose()?,
         })
     }
@@ -626,6 +650,10 @@ mod tests {
             past_intervals: vec![PastInterval { before: TimeUs(-3), chunk_interval_us: 4 }],
             integer_now: Some("public.tick".into()),
             space: vec![SpaceDimension { column: ColumnId(2), cells: 16 }],
+            declared: vec![
+                Dimension { column: ColumnId(2), division: Division::Partitions(3) },
+                Dimension { column: ColumnId(3), division: Division::Interval(9) },
+            ],
             compression: Some(Compression {
                 segment_by: vec![ColumnId(2)],
                 order_by: vec![OrderBy { column: ColumnId(1), descending: true, nulls_first: false }],

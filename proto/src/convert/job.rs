@@ -2,7 +2,7 @@
 
 use arrow::datatypes::IntervalMonthDayNano;
 
-use super::{ConvertError, into_all, required};
+use super::{ConvertError, convert_all, into_all, required};
 use crate::command::{AlterJob, ChangeDimensions, DimensionChange, JobFailure};
 use crate::ids::{ChunkId, Epoch, Incarnation, JobId, NodeId, RoleId, TableId};
 use crate::job::{Action, Job, JobError, JobHistory, Lease, Schedule};
@@ -194,6 +194,7 @@ impl From<ChangeDimensions> for wire::ChangeDimensions {
             change: Some(match change.change {
                 DimensionChange::ChunkInterval(us) => Change::ChunkIntervalUs(us),
                 DimensionChange::IntegerNow(name) => Change::IntegerNow(name),
+                DimensionChange::Declare(all) => Change::Declare(wire::Dimensions { dimensions: into_all(all) }),
                 DimensionChange::Space(space) => {
                     Change::Space(wire::SpaceSpecs { dimensions: space.into_iter().map(spec).collect() })
                 }
@@ -214,6 +215,7 @@ impl TryFrom<wire::ChangeDimensions> for ChangeDimensions {
             change: match required(wire.change, "change of dimensions")? {
                 Change::ChunkIntervalUs(us) => DimensionChange::ChunkInterval(us),
                 Change::IntegerNow(name) => DimensionChange::IntegerNow(name),
+                Change::Declare(all) => DimensionChange::Declare(convert_all(all.dimensions)?),
                 Change::Space(space) => {
                     let specs = space.dimensions.into_iter().map(|spec| (spec.column, spec.cells));
                     DimensionChange::Space(specs.collect())

@@ -4,6 +4,8 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 
+use meridian_proto::wire;
+
 type Reading = Pin<Box<dyn Future<Output = Figures> + Send>>;
 type Read = Box<dyn Fn(Figures) -> Reading + Send + Sync>;
 
@@ -34,6 +36,8 @@ pub struct Figures {
     pub raft_applied: u64,
     pub raft_is_leader: bool,
     pub raft_is_short_of_space: bool,
+    /// The health of all chunks, on the meta leader only.
+    pub placement: Option<wire::PlacementStatus>,
     pub shards: Vec<ShardFigures>,
 }
 

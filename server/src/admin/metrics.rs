@@ -1,5 +1,6 @@
 //! Figures in Prometheus' text form.
 
+use meridian_proto::wire;
 use prometheus::{
     Encoder, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
@@ -11,6 +12,7 @@ use crate::version::Version;
 pub const CONTENT_TYPE: &str = prometheus::TEXT_FORMAT;
 
 type Metric = (&'static str, &'static str, fn(&Figures) -> u64);
+type PlacementMetric = (&'static str, &'static str, fn(&wire::PlacementStatus) -> u64);
 type ShardMetric = (&'static str, &'static str, fn(&ShardFigures) -> u64);
 
 const COUNTERS: &[Metric] = &[
@@ -36,6 +38,13 @@ const GAUGES: &[Metric] = &[
     ("meridian_raft_is_short_of_space", "1 if the disk of this node's part of the meta group is full.", |f| {
         u64::from(f.raft_is_short_of_space)
     }),
+];
+
+const PLACEMENT_GAUGES: &[PlacementMetric] = &[
+    ("meridian_chunks_under_replicated", "Chunks with too few live copies in sync.", |p| p.under_replicated),
+    ("meridian_chunks_unavailable", "Chunks without a live primary.", |p| p.unavailable),
+    ("meridian_chunks_to_move", "Chunks with a move or repair that is not done.", |p| p.move_count),
+    ("meridian_copies_damaged", "Damaged copies that no other copy can replace.", |p| p.damaged.len() as u64),
 ];
 
 const SHARD_GAUGES: &[ShardMetric] = &[
@@ -71,6 +80,11 @@ pub fn render(figures: &Figures) -> prometheus::Result<String> {
     }
     for (name, help, value) in GAUGES {
         add_gauge(&registry, name, help, value(figures))?;
+    }
+    if let Some(placement) = &figures.placement {
+        for (name, help, value) in PLACEMENT_GAUGES {
+            add_gauge(&registry, name, help, value(placement))?;
+        }
     }
     for (name, help, value) in SHARD_GAUGES {
         let gauge = IntGaugeVec::new(Opts::new(*name, *help), &["shard"])?;

@@ -124,6 +124,7 @@ impl Access {
                     let status = member.status().await;
                     figures.catalog_version = status.catalog_version;
                     figures.raft_is_short_of_space = member.is_short_of_space();
+                    figures.placement = member.placement_status().await;
                     figures.raft_term = status.term;
                     figures.raft_applied = status.applied;
                     figures.raft_is_leader = status.leader != 0 && status.leader == status.node;

@@ -17,6 +17,11 @@ async fn chunks_dimensions_and_sizes() {
 }
 
 #[tokio::test]
+async fn further_dimensions_and_copies() {
+    run(include_str!("hypertables/dimensions.sql")).await;
+}
+
+#[tokio::test]
 async fn policies_and_jobs() {
     run(include_str!("hypertables/policies.sql")).await;
 }

@@ -5,6 +5,7 @@
 // covers view: timescaledb_experimental.chunk_replication_status, timescaledb_information.data_nodes
 
 use crate::common::{Cluster, Node, NodeSpec, Output, Sql, meridian};
+use crate::damage::{files, flip_bit};
 
 const TOTALS: &str = "SELECT count(*), sum(time) FROM m JOIN devices ON id = device";
 
@@ -188,5 +189,31 @@ async fn lost_copies_are_made_again_and_a_wiped_node_takes_its_old_place() {
     assert_eq!(copies_on(&sql, &name).await, "2");
     let ghost = Node::new(NodeSpec { folder: old, ..node.spec_mut().clone() });
     assert!(ghost.run_to_failure().stderr.contains("was removed from the cluster"));
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_rotten_last_copy_is_reported_and_can_be_dropped() {
+    let mut cluster = Cluster::start(1, 2);
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE t (time int NOT NULL, v int)").await;
+    sql.run("SELECT create_distributed_hypertable('t', 'time', data_nodes => '{dn1}')").await;
+    sql.run("INSERT INTO t SELECT n, n FROM generate_series(1, 1000) n").await;
+    sql.run("ALTER TABLE t SET (timescaledb.compress)").await;
+    let chunk = sql.one("SELECT compress_chunk(show_chunks) FROM show_chunks('t')").await;
+    files(cluster.data[0].folder(), ".seg").iter().for_each(|segment| flip_bit(segment, 4100));
+    sql.run("INSERT INTO t VALUES (1000000, 7)").await;
+    sql.run("SELECT attach_data_node('dn2', 't')").await;
+
+    assert_eq!(sql.fail(&format!("CALL move_chunk('{chunk}', 'dn1', 'dn2')")).await.0, "XX001");
+    assert_eq!(sql.one("SELECT table_name, node_name FROM meridian_information.damage").await, "t|dn1");
+    assert!(command(&cluster, "node drain dn1").stderr.contains("damaged chunks cannot move: 1"));
+    assert_eq!(sql.one("SELECT reason, state FROM meridian_information.moves").await, "drain|blocked");
+    assert!(command(&cluster, "cluster status").stdout.contains("damaged  1 of the copies"));
+    assert!(cluster.access[0].get("/metrics").unwrap().1.contains("meridian_copies_damaged 1"));
+
+    sql.run(&format!("DROP TABLE {chunk}")).await;
+    sql.wait_for("SELECT * FROM meridian_information.damage", &[]).await;
+    assert_eq!(sql.one("SELECT v FROM t").await, "7");
     cluster.assert_no_panic();
 }

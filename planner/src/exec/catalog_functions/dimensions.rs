@@ -2,8 +2,9 @@
 
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
-use meridian_proto::catalog::Table;
+use meridian_proto::catalog::{Dimension, Division, Hypertable, Table};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
+use meridian_proto::schema::Column;
 use meridian_proto::time::US_PER_DAY;
 
 use super::{Answer, Call, nothing};
@@ -22,17 +23,35 @@ pub(super) async fn set_chunk_interval(mut call: Call) -> Answer {
     };
     let (table, hypertable) = call.hypertable(&relation)?;
     let interval = call.any();
-    let dimension = call.text()?;
-    let time = table.schema.column(hypertable.time_column);
-    let Some(time) = time.filter(|time| dimension.is_none_or(|name| name == time.name)) else {
-        let message = format!("hypertable \"{}\" does not have a matching dimension", table.name);
-        return Err(SqlError::new("TS002", message));
+    let column = range_column(&table, &hypertable, call.text()?.as_deref())?;
+    let width = interval_us(&interval, &column.sql_type)?;
+    let change = if column.id == hypertable.time_column {
+        DimensionChange::ChunkInterval(width)
+    } else {
+        DimensionChange::Declare(vec![Dimension { column: column.id, division: Division::Interval(width) }])
     };
-    let change = DimensionChange::ChunkInterval(interval_us(&interval, &time.sql_type)?);
     let (namespace, name) = (table.namespace.clone(), table.name.clone());
     let change = ChangeDimensions { namespace, table: name, change, sealed: vec![] };
     call.catalog.change(Command::ChangeDimensions(change)).await?;
     Ok(nothing())
+}
+
+/// The column of the range dimension with this name, or of the only one.
+fn range_column<'a>(table: &'a Table, hypertable: &Hypertable, name: Option<&str>) -> Result<&'a Column, SqlError> {
+    let further = hypertable.declared.iter().filter(|of| matches!(of.division, Division::Interval(_)));
+    let ids = std::iter::once(hypertable.time_column).chain(further.map(|of| of.column));
+    let mut columns = ids.filter_map(|id| table.schema.column(id)).filter(|of| name.is_none_or(|name| name == of.name));
+    match (columns.next(), columns.next()) {
+        (Some(column), None) => Ok(column),
+        (Some(_), Some(_)) => {
+            let message = format!("hypertable \"{}\" has multiple time dimensions", table.name);
+            Err(SqlError::new("22023", message).with_hint("An explicit dimension name must be specified."))
+        }
+        (None, _) => {
+            let message = format!("hypertable \"{}\" does not have a matching dimension", table.name);
+            Err(SqlError::new("TS002", message))
+        }
+    }
 }
 
 /// A chunk interval in units of the time column. An integer is in microseconds for a time.

@@ -14,6 +14,8 @@ use crate::failure::Failure;
 
 /// Pause between two questions for the progress.
 const LOOK: Duration = Duration::from_millis(500);
+/// Looks without progress after which the wait is explained. A dropped chunk alone may take 10 s to leave its node.
+const IDLE_LOOKS: u64 = 24;
 
 #[derive(Debug, Args)]
 pub struct DrainArgs {
@@ -62,7 +64,7 @@ impl DrainArgs {
             let left = status.nodes.iter().find(is_it).map(|of| of.chunks);
             left.ok_or_else(|| Failure::failed(format!("{told} is no longer draining")))
         };
-        self.cluster.wait_for_moves(left).await?;
+        self.cluster.wait_for_moves(left, |of| of.from.contains(&id)).await?;
         print_line(&format!("{told} is empty; `meridian node remove {id}` takes it out of the cluster"))
     }
 
@@ -88,7 +90,7 @@ pub fn run_rebalance(args: &RebalanceArgs) -> Result<(), Failure> {
         if args.pause {
             return print_line("balancing is paused; `meridian rebalance` resumes it");
         }
-        args.cluster.wait_for_moves(|status| Ok(placement(status)?.move_count)).await?;
+        args.cluster.wait_for_moves(|status| Ok(placement(status)?.move_count), |_| true).await?;
         print_line("nothing to move")
     })
 }
@@ -99,16 +101,29 @@ impl ClusterArgs {
         placed.map(drop).map_err(|refusal| self.failure(what, &refusal))
     }
 
-    /// Prints the number of chunks that are `left` whenever it changes, until it is 0.
+    /// Prints the number of chunks that are `left` whenever it changes, until it is 0 or only blocked moves are left.
     async fn wait_for_moves(
         &self,
         left: impl Fn(&wire::StatusResponse) -> Result<u64, Failure>,
+        is_awaited: impl Fn(&wire::MoveStatus) -> bool,
     ) -> Result<(), Failure> {
-        let mut told = 0;
+        let (mut told, mut idle_looks) = (0, 0);
         loop {
-            let count = left(&self.placement_status().await?)?;
+            let status = self.placement_status().await?;
+            let count = left(&status)?;
             if count == 0 {
                 return Ok(());
+            }
+            let moves = || status.placement.iter().flat_map(|placement| &placement.moves);
+            if moves().filter(|of| is_awaited(of) && of.state() == wire::MoveState::Blocked).count() as u64 >= count {
+                return Err(Failure::failed(format!(
+                    "damaged chunks cannot move: {count}; see meridian_information.damage"
+                )));
+            }
+            let is_busy = told != count || moves().any(|of| of.state() == wire::MoveState::Running);
+            idle_looks = if is_busy { 0 } else { idle_looks + 1 };
+            if idle_looks == IDLE_LOOKS {
+                print_line("waiting: these chunks need a data node that is down, full, unavailable or blocked")?;
             }
             if std::mem::replace(&mut told, count) != count {
                 print_line(&format!("chunks to move: {count}"))?;
@@ -124,7 +139,7 @@ fn placement(status: &wire::StatusResponse) -> Result<&wire::PlacementStatus, Fa
 
 fn print_plan(status: &wire::StatusResponse, as_json: bool) -> Result<(), Failure> {
     let wire::PlacementStatus { moves, move_count, is_balancing_paused, .. } = placement(status)?;
-    let state = |of: &wire::MoveStatus| if of.is_running { "running" } else { "waiting" };
+    let state = |of: &wire::MoveStatus| of.state().name();
     if as_json {
         let row = |of: &wire::MoveStatus| {
             json!({

@@ -12,15 +12,21 @@ pub fn text(status: &wire::StatusResponse) -> String {
     let paused = if placement.is_balancing_paused { " (balancing is paused)" } else { "" };
     let data = match placement.last_copies.values().sum::<u64>() {
         0 if *unavailable > 0 => "no, some chunks are unavailable already".to_owned(),
+        0 if !placement.damaged.is_empty() => "no, some copies are damaged".to_owned(),
         0 => "yes".to_owned(),
         count => {
             format!("no, the only copy of {count} of the chunks is on {}", names(status, &last_holders(placement)))
         }
     };
+    let damage = match placement.damaged.len() {
+        0 => String::new(),
+        count => format!("damaged  {count} of the copies; see meridian_information.damage\n"),
+    };
     let (live, all) = voters(status);
     let access = if has_spare_voter(status) { "yes" } else { "no" };
     format!(
-        "chunks   {chunks}: {under_replicated} lack copies, {unavailable} unavailable, {move_count} to move{paused}\n\n\
+        "chunks   {chunks}: {under_replicated} lack copies, {unavailable} unavailable, {move_count} to move{paused}\n\
+         {damage}\n\
          May any one data node be lost now?    {data}\n\
          May any one access node be lost now?  {access}, voters alive: {live} of {all}\n"
     )
@@ -32,10 +38,11 @@ pub fn json(status: &wire::StatusResponse) -> Value {
         "chunks": placement.chunks,
         "under_replicated": placement.under_replicated,
         "unavailable": placement.unavailable,
+        "damaged_copies": placement.damaged.len(),
         "moves": placement.move_count,
         "balancing_paused": placement.is_balancing_paused,
         "nodes_with_last_copies": last_holders(placement),
-        "may_lose_data_node": placement.last_copies.is_empty() && placement.unavailable == 0,
+        "may_lose_data_node": placement.last_copies.is_empty() && placement.unavailable == 0 && placement.damaged.is_empty(),
         "may_lose_access_node": has_spare_voter(status),
     })
 }

@@ -60,7 +60,7 @@ SELECT set_number_partitions('days', 4);
 INSERT INTO days VALUES ('2024-01-01', 'a'), ('2024-01-09', 'a');
 SELECT set_number_partitions('days', 8);
 SELECT * FROM timescaledb_information.dimensions WHERE hypertable_name = 'days';
---> public|days|1|day|date|Time|2 days|-|-|-; public|days|2|host|text|Space|-|-|-|4
+--> public|days|1|day|date|Time|2 days|-|-|-; public|days|2|host|text|Space|-|-|-|8
 SELECT count(*) FROM drop_chunks('days', DATE '2024-01-05');
 --> 1
 

@@ -1,13 +1,19 @@
 //! `move_chunk` and `copy_chunk`. They return when the chunk has arrived; a canceled call leaves the move running.
 
+use std::time::Duration;
+
 use meridian_client::cluster::Cluster;
 use meridian_proto::placement::{MoveChunk, PlacementCommand};
+use meridian_proto::{ChunkId, wire};
 use tokio::time::Instant;
 
 use super::{CALL_WAIT, NAME_BYTES_MAX};
 use crate::error::SqlError;
 use crate::exec::catalog_functions::{Answer, Call, nothing};
 use crate::exec::relation::Relation;
+
+/// Shortest pause between two checks for damage: one heartbeat.
+const LOOK_PAUSE_MIN: Duration = Duration::from_millis(500);
 
 pub(super) async fn transfer(keeps_source: bool, mut call: Call) -> Answer {
     let relation = call.text()?.ok_or_else(|| SqlError::new("22023", "invalid chunk"))?;
@@ -24,8 +30,27 @@ pub(super) async fn transfer(keeps_source: bool, mut call: Call) -> Answer {
     }
     let asked = MoveChunk { chunk: chunk.id, source, destination, keeps_source, operation };
     call.place_now(PlacementCommand::MoveChunk(asked.clone())).await?;
-    wait_for_arrival(call.catalog.upkeep.cluster()?, &asked).await?;
-    Ok(nothing())
+    let cluster = call.catalog.upkeep.cluster()?;
+    tokio::select! {
+        arrived = wait_for_arrival(cluster, &asked) => return arrived.map(|()| nothing()),
+        () = wait_until_blocked(cluster, chunk.id) => {}
+    }
+    call.place_now(PlacementCommand::CancelMove { operation: asked.operation }).await?;
+    Err(SqlError::new("XX001", format!("chunk {} is damaged and cannot be copied", chunk.id))
+        .with_hint("See meridian_information.damage."))
+}
+
+/// Asks the meta leader less and less often, since each answer takes a pass over all chunks.
+async fn wait_until_blocked(cluster: &Cluster, chunk: ChunkId) {
+    let is_blocked = |of: &wire::MoveStatus| of.chunk == chunk.0 && of.state() == wire::MoveState::Blocked;
+    let started = Instant::now();
+    loop {
+        tokio::time::sleep(LOOK_PAUSE_MIN.max(started.elapsed() / 4)).await;
+        let status = cluster.meta.placement_status(Instant::now() + CALL_WAIT).await;
+        if status.ok().and_then(|status| status.placement).is_some_and(|of| of.moves.iter().any(is_blocked)) {
+            return;
+        }
+    }
 }
 
 async fn wait_for_arrival(cluster: &Cluster, asked: &MoveChunk) -> Result<(), SqlError> {
