@@ -1,0 +1,241 @@
+//! A read as the service sees it: its chunks are checked, the outcomes of foreign stages are learned (R12), and the
+//! results are taken from the shard.
+
+use std::collections::{HashMap, VecDeque};
+use std::sync::Arc;
+
+use arrow::array::RecordBatch;
+use futures::future::try_join_all;
+use futures::{StreamExt, TryStreamExt, stream};
+use meridian_client::cluster::ScanPart;
+use meridian_engine::{Answer as Outcome, ScanStatistics, Shard};
+use meridian_fragment::leaf_of;
+use meridian_proto::{Refusal, TransactionId, Ts, wire};
+use tokio::time::Instant;
+use tracing::debug;
+
+use crate::bridge::{Answer, Lane, Place, ShardHandle};
+use crate::office::Seat;
+use crate::readers::Reading;
+use crate::request::{ChunkRef, ScanCall};
+use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, Ran, ScanWork, Undecided, begin_and_run, begin_reads, run_scan};
+use crate::service::{Heard, Inner, resolve_at};
+
+/// Attempts to list a chunk's undecided stages before a read fails. A further attempt finds stages that were settled in
+/// the meantime.
+const BEGIN_TRIES_MAX: u32 = 4;
+/// Questions for outcomes that one read has in flight.
+const OUTCOMES_MAX: usize = 16;
+
+impl Inner {
+    pub(crate) async fn scan(self: &Arc<Self>, call: ScanCall) -> Result<Results, Refusal> {
+        let (started, _reading) = (Instant::now(), self.office.readers.enter());
+        let seats = self.scan_seats(&call).await?;
+        self.office.check_snapshot(call.snapshot).await?;
+        // `scan_seats` has checked that all chunks lie on the shard that the request names.
+        let shard = seats[0].shard.clone();
+        let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
+        let (work, chunks) = (self.work(&call, Vec::new()), call.chunks.clone());
+        let run = move |shard: Shard, place: Place| begin_and_run(shard, place, work, chunks, sender);
+        let answer = Some(shard.submit_scan(run).await?);
+        let service = Arc::clone(self);
+        Ok(Results { service, shard, call, batches, answer, rest: VecDeque::new(), done: None, started, _reading })
+    }
+
+    fn work(&self, call: &ScanCall, chunks: Vec<ChunkRead>) -> ScanWork {
+        let (plan, runtime) = (Arc::clone(&call.plan), Arc::clone(&self.runtimes[usize::from(call.shard.0)]));
+        ScanWork { plan, chunks, snapshot: call.snapshot, own: call.own, runtime }
+    }
+
+    /// Takes office for the chunks of a scan. All must belong to one table and lie on the shard that the request names.
+    async fn scan_seats(&self, call: &ScanCall) -> Result<Vec<Seat>, Refusal> {
+        self.admit()?;
+        let view = self.office.view(call.version).await?;
+        let seats = try_join_all(call.chunks.iter().map(|chunk| self.office.seat(&view, *chunk))).await?;
+        for seat in &seats {
+            if seat.shard.shard() != call.shard {
+                return Err(Refusal::Protocol(format!(
+                    "chunk {} lies on shard {}, not {}",
+                    seat.chunk.id,
+                    seat.shard.shard(),
+                    call.shard
+                )));
+            }
+            check_table(seat, call)?;
+        }
+        Ok(seats)
+    }
+
+    /// Completes a read that was begun: asks for all outcomes that matter to it.
+    async fn settle(
+        self: &Arc<Self>,
+        shard: &ShardHandle<Shard>,
+        mut begun: Vec<Undecided>,
+        call: &ScanCall,
+    ) -> Result<Vec<ChunkRead>, Refusal> {
+        let mut tries = 1;
+        loop {
+            match self.learn_outcomes(shard, begun, call).await {
+                // The transaction was settled after its stage was listed. All participants were told, and the holder
+                // has forgotten it. A new listing no longer has the stage as undecided.
+                Err(Refusal::OutcomeUnknown(reason)) if tries < BEGIN_TRIES_MAX => {
+                    debug!(query = call.query, reason, "beginning the read again");
+                    tries += 1;
+                }
+                learned => return learned,
+            }
+            let (chunks, snapshot) = (call.chunks.clone(), call.snapshot);
+            begun = shard.call(Lane::Write, move |shard: Shard| begin_reads(shard, chunks, snapshot)).await?;
+        }
+    }
+
+    /// Asks the holders of a read's foreign stages for their outcomes (R12).
+    async fn learn_outcomes(
+        self: &Arc<Self>,
+        shard: &ShardHandle<Shard>,
+        begun: Vec<Undecided>,
+        call: &ScanCall,
+    ) -> Result<Vec<ChunkRead>, Refusal> {
+        let own = call.own.map(|(transaction, _)| transaction);
+        let mut questions: Vec<_> = begun.iter().flat_map(|chunk| chunk.stages.iter().copied()).collect();
+        questions.retain(|(transaction, _)| Some(*transaction) != own);
+        questions.sort_unstable();
+        questions.dedup();
+        let answers: HashMap<TransactionId, Heard> = stream::iter(questions)
+            .map(|(transaction, holder)| async move {
+                Ok::<_, Refusal>((transaction, self.ask_holder(transaction, holder, call.snapshot).await?))
+            })
+            .buffer_unordered(OUTCOMES_MAX)
+            .try_collect()
+            .await?;
+        let mut chunks = Vec::with_capacity(begun.len());
+        for Undecided { chunk, stages } in begun {
+            let mut resolved = Vec::new();
+            for (transaction, _) in stages {
+                match answers.get(&transaction) {
+                    Some(Heard::Outcome(Outcome::Committed { commit, .. })) => {
+                        resolved.push((transaction, *commit));
+                        tell_chunk(shard, chunk, transaction, Some(*commit));
+                    }
+                    Some(Heard::Outcome(Outcome::Aborted)) => tell_chunk(shard, chunk, transaction, None),
+                    // The stage may have been decided since it was listed, so the chunk is listed again.
+                    Some(Heard::HolderGone) => {
+                        self.presume_aborted(shard, chunk, transaction).await?;
+                        return Err(Refusal::OutcomeUnknown(format!(
+                            "the holder of transaction {transaction} is gone"
+                        )));
+                    }
+                    // Undecided, or unknown to the holder. The question has raised the holder's `max_read` to the
+                    // snapshot, so a later commit lies above the snapshot and is not visible to this read.
+                    Some(Heard::Outcome(Outcome::Undecided | Outcome::Unknown)) | None => {}
+                }
+            }
+            chunks.push(ChunkRead { chunk: chunk.chunk, epoch: chunk.epoch, resolved });
+        }
+        Ok(chunks)
+    }
+}
+
+/// The results of a scan, as its receiver takes them. Dropping them ends the scan.
+pub(crate) struct Results {
+    service: Arc<Inner>,
+    shard: ShardHandle<Shard>,
+    call: ScanCall,
+    batches: flume::Receiver<RecordBatch>,
+    answer: Option<Answer<Ran>>,
+    /// Batches that remain after the shard has finished.
+    rest: VecDeque<RecordBatch>,
+    done: Option<wire::ScanStatistics>,
+    started: Instant,
+    _reading: Reading,
+}
+
+impl Results {
+    pub(crate) async fn next(&mut self) -> Result<Option<ScanPart>, Refusal> {
+        loop {
+            if let Some(batch) = self.rest.pop_front() {
+                return Ok(Some(ScanPart::Rows(batch)));
+            }
+            let Some(answer) = &mut self.answer else { return Ok(self.done.take().map(ScanPart::Done)) };
+            // The answer of a completed scan keeps the channel open, so only one of the two branches becomes ready.
+            let ran = tokio::select! {
+                biased;
+                Ok(batch) = self.batches.recv_async() => return Ok(Some(ScanPart::Rows(batch))),
+                ran = answer => ran,
+            };
+            self.answer = None;
+            if let Err(Refusal::Corruption(damage)) = &ran
+                && self.service.healer.heal_for_scan(&self.shard, &self.call.chunks).await
+            {
+                return Err(Refusal::Unavailable(format!("another replica takes over, since {damage}")));
+            }
+            let ran = ran.inspect_err(|error| debug!(query = self.call.query, %error, "scan failed"))?;
+            match ran {
+                Ran::Done(finished) => {
+                    let elapsed_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
+                    self.done = Some(wire_statistics(&finished.statistics, elapsed_us));
+                    // Rows in the channel come before those that were kept back.
+                    self.rest = self.batches.drain().chain(finished.rest).collect();
+                }
+                Ran::Undecided(begun) => self.run_settled(begun).await?,
+            }
+        }
+    }
+
+    /// Runs the scan after the outcomes of its foreign stages were learned.
+    async fn run_settled(&mut self, begun: Vec<Undecided>) -> Result<(), Refusal> {
+        let chunks = self.service.settle(&self.shard, begun, &self.call).await?;
+        let work = self.service.work(&self.call, chunks);
+        let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
+        let run = move |shard: Shard, place: Place| run_scan(shard, place, work, sender);
+        self.answer = Some(self.shard.submit_scan(run).await?);
+        self.batches = batches;
+        Ok(())
+    }
+}
+
+/// Checks that the fragment was planned for the table's current schema (R18).
+fn check_table(seat: &Seat, call: &ScanCall) -> Result<(), Refusal> {
+    let Some(leaf) = leaf_of(&call.plan) else { return Err(Refusal::Protocol("no chunk scan".to_owned())) };
+    if leaf.table() != seat.table.id {
+        return Err(Refusal::Protocol(format!(
+            "chunk {} belongs to table {}, the plan reads {}",
+            seat.chunk.id,
+            seat.table.id,
+            leaf.table()
+        )));
+    }
+    let schema = &seat.table.schema;
+    if leaf.schema_version() != schema.version {
+        return Err(Refusal::SchemaVersion { asked: leaf.schema_version(), current: schema.version });
+    }
+    let types =
+        |fields: &arrow::datatypes::Fields| fields.iter().map(|field| field.data_type().clone()).collect::<Vec<_>>();
+    if types(leaf.table_schema().fields()) != types(schema.arrow().fields()) {
+        return Err(Refusal::Protocol(format!("the plan has other columns than table {}", seat.table.id)));
+    }
+    Ok(())
+}
+
+/// Tells a chunk the outcome that its reader learned, so that the next reader need not ask. Runs in the background.
+fn tell_chunk(shard: &ShardHandle<Shard>, chunk: ChunkRef, transaction: TransactionId, commit: Option<Ts>) {
+    let shard = shard.clone();
+    tokio::spawn(async move {
+        if let Err(error) = resolve_at(&shard, chunk, transaction, commit).await {
+            debug!(%transaction, chunk = %chunk.chunk, %error, "outcome not noted");
+        }
+    });
+}
+
+fn wire_statistics(statistics: &ScanStatistics, elapsed_us: u64) -> wire::ScanStatistics {
+    wire::ScanStatistics {
+        rows_scanned: statistics.rows_scanned,
+        rows_returned: statistics.rows_returned,
+        segments_scanned: statistics.segments_scanned,
+        segments_pruned: statistics.segments_pruned,
+        row_groups_scanned: statistics.row_groups_scanned,
+        row_groups_pruned: statistics.row_groups_pruned,
+        bytes_read: statistics.bytes_read,
+        elapsed_us,
+    }
+}
