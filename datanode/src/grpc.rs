@@ -6,6 +6,7 @@ use std::pin::Pin;
 
 use arrow::array::RecordBatch;
 use bytes::Bytes;
+use futures::TryStreamExt;
 use futures::stream::{self, Stream};
 use meridian_client::cluster::{LocalDataNode, PlanObject, ScanPart, ScanParts};
 use meridian_engine::Answer as Outcome;
@@ -15,7 +16,6 @@ use meridian_proto::{Refusal, wire};
 use tokio::time::Instant;
 use tonic::{Request, Response, Status};
 
-use crate::reads::Results;
 use crate::request::{
     ChunkSizesCall, DecideCall, LockCall, MaintainCall, OutcomeCall, ResolveCall, ScanCall, SealCall, UndoCall,
     WriteCall, check_wire_version, transaction,
@@ -98,7 +98,7 @@ impl DataNodeService for Service {
 
     async fn scan(&self, request: Request<wire::ScanRequest>) -> Result<Response<ScanResponses>, Status> {
         let call = ScanCall::try_from(request.into_inner())?;
-        let messages = Messages { results: self.0.scan(call).await?, ready: VecDeque::new() };
+        let messages = Messages { results: self.scan_parts(call).await?, ready: VecDeque::new() };
         Ok(Response::new(Box::pin(stream::try_unfold(messages, Messages::next))))
     }
 
@@ -162,8 +162,16 @@ impl LocalDataNode for Service {
             Some(plan) => ScanCall::of_object(request, &plan)?,
             None => ScanCall::try_from(request)?,
         };
-        let results = self.0.scan(call).await?;
-        Ok(Box::pin(stream::try_unfold(results, |mut results| async move {
+        self.scan_parts(call).await
+    }
+}
+
+impl Service {
+    async fn scan_parts(&self, mut call: ScanCall) -> Result<ScanParts, Refusal> {
+        if let Some(change) = call.change.take() {
+            return Box::pin(self.0.change(call, change)).await;
+        }
+        Ok(Box::pin(stream::try_unfold(self.0.scan(call).await?, |mut results| async move {
             Ok(results.next().await?.map(|part| (part, results)))
         })))
     }
@@ -171,7 +179,7 @@ impl LocalDataNode for Service {
 
 /// The results of a scan, encoded as messages.
 struct Messages {
-    results: Results,
+    results: ScanParts,
     ready: VecDeque<Bytes>,
 }
 
@@ -179,13 +187,16 @@ impl Messages {
     async fn next(mut self) -> Result<Option<(wire::ScanResponse, Self)>, Status> {
         loop {
             if let Some(batch) = self.ready.pop_front() {
-                return Ok(Some((wire::ScanResponse { batch, statistics: None }, self)));
+                return Ok(Some((wire::ScanResponse { batch, ..Default::default() }, self)));
             }
-            match self.results.next().await? {
+            match self.results.try_next().await? {
                 Some(ScanPart::Rows(batch)) => encode_batch(&batch, &mut self.ready)?,
                 Some(ScanPart::Done(statistics)) => {
-                    let response = wire::ScanResponse { batch: Bytes::new(), statistics: Some(statistics) };
+                    let response = wire::ScanResponse { statistics: Some(statistics), ..Default::default() };
                     return Ok(Some((response, self)));
+                }
+                Some(ScanPart::Round(round)) => {
+                    return Ok(Some((wire::ScanResponse { round: Some(round), ..Default::default() }, self)));
                 }
                 None => return Ok(None),
             }

@@ -7,6 +7,7 @@
 //! before the catalog removes it (`seal`). A dropped chunk reports its decisions before its files are
 //! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
 //! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
+//! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `portions` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes.
 //!
 //! Modules in order; each uses only those above it.
@@ -24,8 +25,10 @@ mod statement_error;
 mod scan;
 mod seal;
 mod upkeep;
+mod portions;
 mod service;
 mod reads;
+mod changes;
 mod lock_calls;
 mod invalidations;
 mod grpc;

@@ -19,9 +19,12 @@ const STAGES_PAUSE: Duration = Duration::from_millis(5);
 const ROWS_WAIT: Duration = Duration::from_secs(10);
 
 impl Inner {
-    pub(crate) async fn lock(&self, call: LockCall) -> Result<wire::LockResponse, Refusal> {
+    pub(crate) async fn lock(&self, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
         let seat = self.seat(call.version, call.chunk).await?;
         let (chunk, transaction) = (call.chunk, call.transaction);
+        if let Some(id) = call.portion {
+            (call.wanted, call.rows) = self.portions.locks((transaction, chunk.chunk, id))?;
+        }
         let deadline = Instant::now() + call.wait;
         // The stages are awaited first: their transactions may need further locks to finish.
         let mut locked =
@@ -31,7 +34,7 @@ impl Inner {
         }
         if let Locked::Busy(holders) = locked {
             let holders = holders.into_iter().map(Into::into).collect();
-            return Ok(wire::LockResponse { is_locked: false, holders });
+            return Ok(wire::LockResponse { is_locked: false, holders, time_max: None });
         }
         // The wait may have ended because this node has lost the chunk, and its locks with it.
         let view = self.cluster.catalog.current();
@@ -44,7 +47,9 @@ impl Inner {
             };
             seat.shard.call(Lane::Write, check).await?;
         }
-        Ok(wire::LockResponse { is_locked: true, holders: Vec::new() })
+        let bound = move |shard: Shard| async move { shard.time_max(chunk.chunk, chunk.epoch) };
+        let time_max = if call.wants_time_max { Some(seat.shard.call(Lane::Write, bound).await?) } else { None };
+        Ok(wire::LockResponse { is_locked: true, holders: Vec::new(), time_max })
     }
 
     /// Waits for the other transactions that have a stage in the chunk now. Inserts into a table without keys hold no

@@ -10,6 +10,7 @@ use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::ScanPart;
 use meridian_engine::{Answer as Outcome, ScanStatistics, Shard};
 use meridian_fragment::leaf_of;
+use meridian_proto::catalog::Table;
 use meridian_proto::{Refusal, TransactionId, Ts, wire};
 use tokio::time::Instant;
 use tracing::debug;
@@ -38,8 +39,19 @@ impl Inner {
         let (work, chunks) = (self.work(&call, Vec::new()), call.chunks.clone());
         let run = move |shard: Shard, place: Place| begin_and_run(shard, place, work, chunks, sender);
         let answer = Some(shard.submit_scan(run).await?);
-        let service = Arc::clone(self);
-        Ok(Results { service, shard, call, batches, answer, rest: VecDeque::new(), done: None, started, _reading })
+        let (service, table) = (Arc::clone(self), Arc::clone(&seats[0].table));
+        Ok(Results {
+            service,
+            table,
+            shard,
+            call,
+            batches,
+            answer,
+            rest: VecDeque::new(),
+            done: None,
+            started,
+            _reading,
+        })
     }
 
     fn work(&self, call: &ScanCall, chunks: Vec<ChunkRead>) -> ScanWork {
@@ -139,6 +151,7 @@ impl Inner {
 /// The results of a scan, as its receiver takes them. Dropping them ends the scan.
 pub(crate) struct Results {
     service: Arc<Inner>,
+    pub table: Arc<Table>,
     shard: ShardHandle<Shard>,
     call: ScanCall,
     batches: flume::Receiver<RecordBatch>,

@@ -27,6 +27,8 @@ pub struct WriteCall {
     pub write: Write,
     /// Whether the write relies on locks in its chunk.
     pub has_locks: bool,
+    /// The portion that has the rows.
+    pub portion: Option<u64>,
 }
 
 pub struct LockCall {
@@ -38,6 +40,9 @@ pub struct LockCall {
     pub wait: Duration,
     /// Rows that must be unchanged since this snapshot.
     pub rows: Option<SeenRows>,
+    /// The portion that has the locks and the rows.
+    pub portion: Option<u64>,
+    pub wants_time_max: bool,
 }
 
 pub struct UndoCall {
@@ -88,6 +93,7 @@ pub struct ChunkSizesCall {
     pub chunks: Vec<ChunkRef>,
 }
 
+#[derive(Clone)]
 pub struct ScanCall {
     pub version: CatalogVersion,
     pub snapshot: Ts,
@@ -99,6 +105,8 @@ pub struct ScanCall {
     /// The plan: allowed operators over one chunk scan.
     pub plan: Arc<dyn ExecutionPlan>,
     pub query: u64,
+    /// Set if the rows are to be changed instead of returned.
+    pub change: Option<wire::RowChange>,
 }
 
 impl TryFrom<wire::WriteRequest> for WriteCall {
@@ -124,7 +132,12 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
             rows: wire.rows,
             deleted: wire.deleted.map(deleted_rows).transpose()?,
         };
-        Ok(Self { version: CatalogVersion(wire.catalog_version), write, has_locks: wire.has_locks })
+        Ok(Self {
+            version: CatalogVersion(wire.catalog_version),
+            write,
+            has_locks: wire.has_locks,
+            portion: wire.portion,
+        })
     }
 }
 
@@ -143,6 +156,8 @@ impl TryFrom<wire::LockRequest> for LockCall {
             has_locks: wire.has_locks,
             wait: Duration::from_millis(wire.wait_ms.into()),
             rows,
+            portion: wire.portion,
+            wants_time_max: wire.wants_time_max,
         })
     }
 }
@@ -283,6 +298,7 @@ impl ScanCall {
             chunks,
             plan,
             query: wire.query,
+            change: wire.change,
         })
     }
 }

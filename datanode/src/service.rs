@@ -20,6 +20,7 @@ use tracing::debug;
 use crate::bridge::{Lane, ShardHandle};
 use crate::locks::{Locks, lost_locks};
 use crate::office::{Office, Seat};
+use crate::portions::Portions;
 use crate::renewals::Renewals;
 use crate::replication::Healer;
 use crate::request::{
@@ -59,6 +60,7 @@ pub(crate) struct Inner {
     /// Renewals by gateways, and transactions that their holder does not know.
     pub(crate) renewals: Renewals,
     pub(crate) locks: Arc<Locks>,
+    pub(crate) portions: Portions,
     pub(crate) healer: Arc<Healer>,
 }
 
@@ -77,6 +79,7 @@ impl Service {
         let rewrites = office.shards().iter().map(|_| Semaphore::new(1)).collect();
         let draining = AtomicBool::new(false);
         let (renewals, locks) = (Renewals::default(), Arc::clone(&office.locks));
+        let portions = Portions::new(incarnation, office.shards().len());
         Self(Arc::new(Inner {
             node,
             incarnation,
@@ -88,6 +91,7 @@ impl Service {
             draining,
             renewals,
             locks,
+            portions,
             healer,
         }))
     }
@@ -104,10 +108,12 @@ impl Service {
 
 impl Inner {
     pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
-        let write = call.write;
+        let mut write = call.write;
         let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
         let seat = self.seat(call.version, chunk).await?;
         self.office.check_snapshot(write.snapshot).await?;
+        let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
+        let has_lost_rows = portion.is_some_and(|portion| !self.portions.fill(portion, &mut write));
         self.wait_for_rows(&write).await?;
         if write.deleted.is_some() {
             self.log_outcomes(&seat.shard, &write).await?;
@@ -120,12 +126,13 @@ impl Inner {
         let append = move |shard: Shard| async move {
             let _pass = pass;
             // R21: another transaction may have taken the keys since. A write that is in the log already stands.
-            if has_lost_locks && !shard.has_write(&write)? {
+            if (has_lost_locks || has_lost_rows) && !shard.has_write(&write)? {
                 return Err(lost_locks());
             }
             shard.write(write).await
         };
         let written = seat.shard.call(Lane::Write, append).await?;
+        self.portions.remove(portion);
         Ok(wire::WriteResponse {
             commit: written.commit.map_or(0, |commit| commit.0),
             max_read: written.max_read.0,

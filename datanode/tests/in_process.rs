@@ -262,6 +262,7 @@ async fn a_node_in_the_same_process_is_called_without_messages_while_it_lives() 
                 assert_eq!(batch.schema(), table.schema.arrow());
                 rows += batch.num_rows();
             }
+            ScanPart::Round(round) => panic!("a query returns {round:?}"),
             ScanPart::Done(statistics) => break statistics,
         }
     };

@@ -14,6 +14,7 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 
+use crate::broadcast::BroadcastJoinExec;
 use crate::buckets::BucketAggregateExec;
 use crate::first_rows::{FirstRowsExec, FirstRowsMode};
 use crate::functions::{is_known_aggregate, is_known_scalar};
@@ -76,6 +77,7 @@ fn check_operator(node: &dyn ExecutionPlan) -> Result<()> {
                 || node.is::<BucketAggregateExec>()
                 || node.is::<FirstRowsExec>()
                 || node.is::<FilterExec>()
+                || node.is::<BroadcastJoinExec>()
                 || node.is::<ProjectionExec>()
                 || node.is::<SortExec>()
                 || node.is::<LocalLimitExec>()

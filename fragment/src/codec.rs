@@ -1,5 +1,7 @@
 //! Fragments as bytes: the messages of datafusion-proto, with our leaf as an extension node.
 
+mod join;
+
 use std::any::Any;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,6 +32,7 @@ use prost::Message;
 
 use crate::allowed::check_allowed;
 use crate::bound::Bound;
+use crate::broadcast::BroadcastJoinExec;
 use crate::buckets::BucketAggregateExec;
 use crate::first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 use crate::functions;
@@ -555,6 +558,9 @@ impl PhysicalExtensionCodec for Codec {
                 let context = PhysicalPlanDecodeContext::new(context, self);
                 Arc::new(First::decode_node(bytes, input, &context, converter)?)
             }
+            Some((&join::KIND, bytes)) => {
+                Arc::new(join::decode(bytes, input, &PhysicalPlanDecodeContext::new(context, self), converter)?)
+            }
             _ if bytes == BUCKETS => Arc::new(BucketAggregateExec::try_new(Arc::clone(input))?),
             Some(_) => return plan_err!("an operator of an unknown kind"),
         })
@@ -575,6 +581,9 @@ impl PhysicalExtensionCodec for Codec {
         }
         if let Some(first) = node.downcast_ref::<FirstRowsExec>() {
             return First::encode_node(first, bytes, self, converter);
+        }
+        if let Some(node) = node.downcast_ref::<BroadcastJoinExec>() {
+            return join::encode(node, bytes, self, converter);
         }
         let Some(leaf) = node.downcast_ref::<ChunkScanExec>() else {
             return plan_err!("a fragment cannot hold {}", node.name());

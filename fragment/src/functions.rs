@@ -10,6 +10,8 @@ use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 use datafusion::prelude::SessionConfig;
 
+use crate::only_one::ONLY_ONE;
+
 struct Functions {
     scalar: HashMap<String, Arc<ScalarUDF>>,
     aggregate: HashMap<String, Arc<AggregateUDF>>,
@@ -19,7 +21,7 @@ struct Functions {
 static FUNCTIONS: LazyLock<Functions> = LazyLock::new(|| {
     let mut functions = Functions { scalar: HashMap::new(), aggregate: HashMap::new() };
     let scalar = SessionStateDefaults::default_scalar_functions().into_iter();
-    for function in scalar.chain(meridian_hyperfunctions::scalar_functions()) {
+    for function in scalar.chain(meridian_hyperfunctions::scalar_functions()).chain([Arc::clone(&ONLY_ONE)]) {
         for alias in function.aliases() {
             functions.scalar.insert(alias.clone(), Arc::clone(&function));
         }

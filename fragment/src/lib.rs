@@ -16,6 +16,8 @@ mod metadata;
 mod trace;
 mod buckets;
 mod first_rows;
+pub mod only_one;
+mod broadcast;
 mod functions;
 mod allowed;
 mod sorted;
@@ -28,6 +30,7 @@ mod top_rows;
 
 pub use allowed::{check_allowed, is_pushable};
 pub use bound::{Bound, bounds_of, neighbour};
+pub use broadcast::{BroadcastJoinExec, JoinCondition};
 pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_predicates};
 pub use choose::choose_leaf;
 pub use codec::{decode, encode};
@@ -43,4 +46,4 @@ pub use want::{Buckets, Fact, Grid, Measure, Series, SeriesOrder, SortColumn, To
 
 /// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes
 /// with that version, too.
-pub const FRAGMENT_VERSION: u32 = 7;
+pub const FRAGMENT_VERSION: u32 = 8;

@@ -35,6 +35,8 @@ pub(crate) mod gap_fill;
 pub(crate) mod rules;
 
 pub(crate) mod look_up;
+pub(crate) mod broadcast;
+pub(crate) mod rounds;
 
 mod filled;
 pub(crate) mod open_scan;

@@ -132,6 +132,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "max_identifier_length" = "63", Kind::Fixed, false, "Shows the maximum identifier length.";
     "max_index_keys" = "32", Kind::Fixed, false, "Shows the maximum number of index keys.";
     "max_parallel_workers_per_gather" = "2", integer(0, 1024, Unit::None), false, "Sets the maximum number of parallel processes per executor node.";
+    "meridian.enable_change_pushdown" = "on", Kind::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
     "meridian.enable_leaves" = "on", Kind::Bool, false, "Enables answers from metadata, series directories and ends of series instead of scans of all rows, and whole rows instead of an aggregate per column.";
     "meridian.enable_plan_cache" = "on", Kind::Bool, false, "Enables plans that are kept from one statement to the next.";
     "meridian.role_memory" = "0", integer(0, INTEGER_MAX, Unit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";

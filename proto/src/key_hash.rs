@@ -51,6 +51,13 @@ pub fn key_hashes(
     Ok(rows.iter().enumerate().map(hash).collect())
 }
 
+/// The lock that keeps a key in its table. It differs from the lock for writing the key, so that an upsert of a row and
+/// references to that row do not wait for one another.
+#[must_use]
+pub fn as_referenced(key: u128) -> u128 {
+    !key
+}
+
 /// Brings values that are equal in SQL to the same form.
 fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
     match (values.data_type(), sql_type) {
@@ -66,6 +73,10 @@ fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
             let texts = values.as_string::<i32>().iter();
             Arc::new(texts.map(|text| text.map(|text| text.trim_end_matches(' '))).collect::<StringArray>())
         }
+        (DataType::Utf8, SqlType::Jsonb) => {
+            let key = |text: &str| with_short_numbers(text).unwrap_or_else(|| text.to_owned());
+            Arc::new(values.as_string::<i32>().iter().map(|text| text.map(key)).collect::<StringArray>())
+        }
         (DataType::Interval(IntervalUnit::MonthDayNano), _) => {
             let length_us = |of: IntervalMonthDayNano| {
                 (i128::from(of.months) * 30 + i128::from(of.days)) * i128::from(US_PER_DAY)
@@ -79,6 +90,33 @@ fn canonical(values: &ArrayRef, sql_type: &SqlType) -> ArrayRef {
         }
         _ => Arc::clone(values),
     }
+}
+
+/// A jsonb without the zeros that end its fractions; `None` if it has no number, and so only one spelling. The normal
+/// form of jsonb has no exponents.
+#[must_use]
+pub fn with_short_numbers(jsonb: &str) -> Option<String> {
+    let (mut short, mut copied, mut at, mut is_in_string) = (String::new(), 0, 0, false);
+    while let Some(byte) = jsonb.as_bytes().get(at) {
+        match byte {
+            b'\\' => at += 1,
+            b'"' => is_in_string = !is_in_string,
+            b'0'..=b'9' if !is_in_string => {
+                let number = jsonb[at..].split(|letter: char| !letter.is_ascii_digit() && letter != '.').next()?;
+                short.push_str(&jsonb[copied..at]);
+                short.push_str(if number.contains('.') {
+                    number.trim_end_matches('0').trim_end_matches('.')
+                } else {
+                    number
+                });
+                copied = at + number.len();
+                at = copied - 1;
+            }
+            _ => {}
+        }
+        at += 1;
+    }
+    (copied > 0).then(|| short + &jsonb[copied..])
 }
 
 #[cfg(test)]

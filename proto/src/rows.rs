@@ -62,6 +62,12 @@ pub fn encode_rows(batch: &RecordBatch) -> Result<Bytes, RowsError> {
     Ok(bytes.freeze())
 }
 
+/// The size of a batch's own rows. Its buffers may be shared with others.
+#[must_use]
+pub fn batch_bytes(rows: &RecordBatch) -> usize {
+    rows.columns().iter().filter_map(|column| column.to_data().get_slice_memory_size().ok()).sum()
+}
+
 /// Decodes rows of `schema`. Lengths, offsets and UTF-8 of the bytes are checked. The arrays share `bytes`.
 pub fn decode_rows(bytes: &Bytes, schema: &SchemaRef) -> Result<RecordBatch, RowsError> {
     let message_bytes = bytes.first_chunk::<4>().map_or(usize::MAX, |length| u32::from_le_bytes(*length) as usize);

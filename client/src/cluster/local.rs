@@ -55,6 +55,8 @@ pub type WeakMember = Weak<dyn LocalMember>;
 #[derive(Clone, Debug)]
 pub enum ScanPart {
     Rows(RecordBatch),
-    /// The last part.
+    /// Portions of a change, after their rows for RETURNING.
+    Round(wire::Round),
+    /// The end of the rows.
     Done(wire::ScanStatistics),
 }

@@ -22,6 +22,7 @@ pub mod scan;
 pub mod seal;
 pub mod split;
 pub mod transaction;
+pub mod twins;
 pub mod upkeep;
 pub mod watch;
 

@@ -60,11 +60,14 @@ impl ScanStream {
                 let Some(part) = parts.try_next().await? else { return Ok(None) };
                 return Ok(Some(match part {
                     ScanPart::Rows(batch) => ScanPart::Rows(with_schema(&batch, &self.schema)?),
-                    done @ ScanPart::Done(_) => done,
+                    other => other,
                 }));
             }
         };
         let Some(response) = self.cluster.next_of_scan(self.node, stream).await? else { return Ok(None) };
+        if let Some(round) = response.round {
+            return Ok(Some(ScanPart::Round(round)));
+        }
         if response.batch.is_empty() {
             return Ok(Some(ScanPart::Done(response.statistics.unwrap_or_default())));
         }

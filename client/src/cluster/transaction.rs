@@ -340,7 +340,7 @@ impl Transaction {
         &mut self,
         piece: Piece,
         rows: RecordBatch,
-        deleted: Option<wire::DeletedRows>,
+        gone: Option<change::Gone>,
         schema_version: SchemaVersion,
         stamp: StatementStamp,
     ) -> Result<(), Refusal> {
@@ -354,7 +354,8 @@ impl Transaction {
         self.pieces.spawn(async move {
             let response = match inner.piece_request(id, piece, &rows, schema_version, stamp) {
                 Ok(mut request) => {
-                    (request.deleted, request.has_locks) = (deleted, has_locks);
+                    request.has_locks = has_locks;
+                    change::add_gone(&mut request, gone);
                     drop(rows);
                     inner.send_piece(piece, request).await
                 }
@@ -493,6 +494,7 @@ impl Inner {
             rows: encode_rows(rows)?,
             deleted: None,
             has_locks: false,
+            portion: None,
         })
     }
 

@@ -310,6 +310,16 @@ impl<D: Disk> Shard<D> {
         Ok(state.replica.state().invalidations.since(since).chain(staged).collect())
     }
 
+    /// A value of the time column that no row of the chunk exceeds, whether committed or not.
+    pub fn time_max(&self, chunk: ChunkId, epoch: Epoch) -> Result<i64, Refusal> {
+        let chunk = self.inner().chunk(chunk)?;
+        let state = chunk.state.borrow();
+        state.replica.check(epoch)?;
+        // The replica knows no times of segments from a manifest of version 2.
+        let stored = state.segments.iter().map(|segment| segment.stored.time.map_or(i64::MAX, |(_, max)| max));
+        Ok(stored.fold(state.replica.time_max(), i64::max))
+    }
+
     /// Flushes every chunk and releases log files.
     pub async fn flush(&self) -> Result<(), EngineError> {
         let chunks: Vec<_> = self.inner().chunks.borrow().values().cloned().collect();

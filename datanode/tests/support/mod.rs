@@ -222,6 +222,7 @@ impl Lab {
             rows: encode_rows(rows).unwrap(),
             deleted: None,
             has_locks: false,
+            portion: None,
         }
     }
 
@@ -251,6 +252,7 @@ impl Lab {
             chunks: chunks.iter().map(|chunk| self.reference(*chunk)).collect(),
             plan: encode(plan).unwrap(),
             query: 1,
+            change: None,
         }
     }
 
@@ -269,6 +271,7 @@ impl Lab {
         while let Some(part) = stream.next().await? {
             match part {
                 ScanPart::Rows(batch) => batches.push(batch),
+                ScanPart::Round(round) => panic!("a query returns {round:?}"),
                 ScanPart::Done(statistics) => return Ok((batches, statistics)),
             }
         }

@@ -14,7 +14,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::{DisplayFormatType, ExecutionPlan};
 use meridian_client::cluster::CatalogView;
-use meridian_fragment::{FirstRowsExec, FirstRowsMode, KeySort, Want, leaf_of};
+use meridian_fragment::{BroadcastJoinExec, FirstRowsExec, FirstRowsMode, KeySort, Want, leaf_of};
 use serde_json::{Map, Value, json};
 
 use super::remote_scan::RemoteScanExec;
@@ -23,6 +23,16 @@ use super::remote_scan::RemoteScanExec;
 pub(crate) struct Measured {
     pub planning: Duration,
     pub execution: Duration,
+}
+
+/// The plan of an UPDATE or DELETE.
+pub(crate) struct ChangePlan {
+    /// The query for the rows to change.
+    pub rows: Arc<dyn ExecutionPlan>,
+    /// The queries whose rows are broadcast.
+    pub sides: Vec<Arc<dyn ExecutionPlan>>,
+    /// Why the rows pass through the gateway; `None` if they stay on their data nodes.
+    pub detour: Option<&'static str>,
 }
 
 /// A node of the printed plan.
@@ -40,8 +50,12 @@ pub(crate) fn explain_text(
     was_kept: bool,
     measured: Option<&Measured>,
 ) -> Vec<String> {
+    text_of(&draw(plan, view, measured.is_some()), was_kept, measured)
+}
+
+fn text_of(root: &Drawn, was_kept: bool, measured: Option<&Measured>) -> Vec<String> {
     let mut lines = Vec::new();
-    write(&draw(plan, view, measured.is_some()), 0, &mut lines);
+    write(root, 0, &mut lines);
     lines.push(format!("Plan Cache: {}", hit_or_miss(was_kept)));
     if let Some(measured) = measured {
         lines.push(format!("Planning Time: {:.3} ms", measured.planning.as_secs_f64() * 1e3));
@@ -56,14 +70,34 @@ pub(crate) fn explain_json(
     was_kept: bool,
     measured: Option<&Measured>,
 ) -> String {
+    json_of(&draw(plan, view, measured.is_some()), was_kept, measured)
+}
+
+fn json_of(root: &Drawn, was_kept: bool, measured: Option<&Measured>) -> String {
     let mut top = Map::new();
-    top.insert("Plan".to_owned(), to_json(&draw(plan, view, measured.is_some())));
+    top.insert("Plan".to_owned(), to_json(root));
     top.insert("Plan Cache".to_owned(), json!(hit_or_miss(was_kept)));
     if let Some(measured) = measured {
         top.insert("Planning Time".to_owned(), json!(measured.planning.as_secs_f64() * 1e3));
         top.insert("Execution Time".to_owned(), json!(measured.execution.as_secs_f64() * 1e3));
     }
     serde_json::to_string_pretty(&Value::Array(vec![Value::Object(top)])).unwrap_or_default()
+}
+
+pub(crate) fn explain_change(
+    title: String,
+    plan: &ChangePlan,
+    view: &CatalogView,
+    is_json: bool,
+    measured: Option<&Measured>,
+) -> Vec<String> {
+    let place = if plan.detour.is_some() { "access node" } else { "data nodes" };
+    let mut details = vec![("Changed On".to_owned(), json!(place))];
+    details.extend(plan.detour.map(|reason| ("Reason".to_owned(), json!(reason))));
+    let drawn = |plan: &Arc<dyn ExecutionPlan>| draw(plan.as_ref(), view, measured.is_some());
+    let side = |side| Drawn { title: "Broadcast".to_owned(), details: Vec::new(), children: vec![drawn(side)] };
+    let root = Drawn { title, details, children: plan.sides.iter().map(side).chain([drawn(&plan.rows)]).collect() };
+    if is_json { vec![json_of(&root, false, measured)] } else { text_of(&root, false, measured) }
 }
 
 fn hit_or_miss(was_kept: bool) -> &'static str {
@@ -168,6 +202,7 @@ fn title(plan: &dyn ExecutionPlan) -> String {
         "FilterExec" => "Filter".to_owned(),
         "ProjectionExec" | "PlaceholderRowExec" | "EmptyExec" => "Result".to_owned(),
         "GlobalLimitExec" | "LocalLimitExec" => "Limit".to_owned(),
+        "BroadcastJoin" => "Broadcast Join".to_owned(),
         "HashJoinExec" => "Hash Join".to_owned(),
         "NestedLoopJoinExec" | "CrossJoinExec" => "Nested Loop".to_owned(),
         "SortMergeJoinExec" => "Merge Join".to_owned(),
@@ -218,7 +253,11 @@ fn details(plan: &dyn ExecutionPlan) -> Vec<(String, Value)> {
         }
     } else if let Some(limit) = plan.downcast_ref::<LocalLimitExec>() {
         add("Rows", limit.fetch().to_string());
-    } else if plan.is::<HashJoinExec>() || plan.is::<SortMergeJoinExec>() || plan.is::<NestedLoopJoinExec>() {
+    } else if plan.is::<HashJoinExec>()
+        || plan.is::<SortMergeJoinExec>()
+        || plan.is::<NestedLoopJoinExec>()
+        || plan.is::<BroadcastJoinExec>()
+    {
         add("Join", one_line(plan));
     }
     details
@@ -313,6 +352,7 @@ fn pushed(scan: &RemoteScanExec) -> Vec<&'static str> {
             "SortExec" => "top-N",
             "LocalLimitExec" | "GlobalLimitExec" => "limit",
             "FilterExec" => "filter",
+            "BroadcastJoin" => "join",
             "MetadataAggregate" => "metadata",
             "BucketAggregate" => "buckets",
             "FirstRows" => "first rows",

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use arrow::array::ArrayRef;
+use arrow::array::{ArrayRef, AsArray};
 use arrow::compute::{SortOptions, sort_to_indices};
 use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::{Result, ScalarValue};
@@ -13,7 +13,9 @@ use datafusion::physical_expr::utils::reassign_expr_columns;
 use datafusion::physical_expr::{PhysicalExpr, conjunction};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::filter::FilterExecBuilder;
+use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
+use meridian_proto::key_hash::with_short_numbers;
 
 use super::remote_scan::RemoteScanExec;
 use super::rules::push_down::for_shards;
@@ -34,7 +36,11 @@ pub(crate) fn rows_like(
     let schema = table.schema.arrow();
     let mut predicates = Vec::new();
     for (position, values) in positions.iter().zip(values) {
-        predicates.extend(predicates_of(&schema, *position, values)?);
+        // A jsonb with 1 equals one with 1.0.
+        let has_numbers = || values.as_string::<i32>().iter().flatten().any(|text| with_short_numbers(text).is_some());
+        if table.schema.columns[*position].sql_type != SqlType::Jsonb || !has_numbers() {
+            predicates.extend(predicates_of(&schema, *position, values)?);
+        }
     }
     let leaf = leaf_of(table, &schema, is_narrow.then_some(positions))?;
     let (leaf, targets) = reader.targets(table, &leaf, &predicates)?;

@@ -92,12 +92,12 @@ pub(crate) struct Traffic {
 }
 
 impl Traffic {
-    fn note_rows(&self, rows: usize, bytes: u64) {
+    pub(super) fn note_rows(&self, rows: usize, bytes: u64) {
         self.rows.fetch_add(rows as u64, Ordering::Relaxed);
         self.bytes.fetch_add(bytes, Ordering::Relaxed);
     }
 
-    fn note_remote(&self, more: &wire::ScanStatistics) {
+    pub(super) fn note_remote(&self, more: &wire::ScanStatistics) {
         let mut sum = self.remote.lock().unwrap_or_else(PoisonError::into_inner);
         sum.rows_scanned += more.rows_scanned;
         sum.rows_returned += more.rows_returned;
@@ -162,6 +162,60 @@ impl FragmentSource for ClusterSource {
             next.map(|batch| batch.map(|batch| (batch, run)))
         })
         .boxed()
+    }
+}
+
+impl ClusterSource {
+    /// Finds the target's chunks in the newest catalog view, since routes must always be the newest (R2).
+    pub(super) async fn route_again(
+        &self,
+        target: &Target,
+        refusal: Refusal,
+        deadline: &mut Option<Instant>,
+        traffic: &Traffic,
+    ) -> Result<Vec<Target>, Refusal> {
+        let deadline = *deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
+        if Instant::now() >= deadline {
+            return Err(refusal);
+        }
+        debug!(node = %target.node, error = %refusal, "fragment is routed again");
+        traffic.retries.fetch_add(1, Ordering::Relaxed);
+        tokio::time::sleep(ROUTE_PAUSE).await;
+        let view = self.cluster.catalog.current();
+        let mut chunks = Vec::with_capacity(target.chunks.len());
+        for (id, _) in &target.chunks {
+            let chunk = view
+                .chunk(*id)
+                .ok_or_else(|| Refusal::Conflict(format!("chunk {id} was dropped while the statement ran")))?;
+            chunks.push(Arc::clone(chunk));
+        }
+        route(&view, chunks.iter().map(AsRef::as_ref))
+    }
+
+    /// The request without the plan. The plan is added later, either encoded or as an object, depending on the node.
+    pub(super) fn request(&self, target: &Target) -> wire::ScanRequest {
+        let stamp = self.stamp;
+        // The epochs of chunks may come from a newer view than the statement's.
+        let version = stamp.version.max(self.cluster.catalog.current().version());
+        wire::ScanRequest {
+            wire_version: WIRE_VERSION,
+            fragment_version: FRAGMENT_VERSION,
+            catalog_version: version.0,
+            snapshot: stamp.snapshot.0,
+            transaction: stamp
+                .own
+                .map(|(id, _)| wire::Transaction { producer: id.producer.0, sequence: id.sequence.0 }),
+            command: stamp.own.map_or(0, |(_, command)| command.0),
+            shard: target.shard.0.into(),
+            chunks: target
+                .chunks
+                .iter()
+                .map(|(chunk, epoch)| wire::ChunkRef { chunk: chunk.0, epoch: epoch.0 })
+                .collect(),
+            plan: Vec::new(),
+            query: stamp.query,
+            change: None,
+        }
     }
 }
 
@@ -239,6 +293,7 @@ impl Run {
                     self.current = Some(current);
                     return Ok(Some(batch));
                 }
+                Ok(Some(ScanPart::Round(_))) => return Err(Refusal::Protocol("a query has changed rows".to_owned())),
                 Ok(None) => {
                     let elapsed = current.started.elapsed().as_micros();
                     self.traffic.elapsed_us.fetch_add(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
@@ -257,7 +312,7 @@ impl Run {
 
     async fn start(&mut self, target: Target) -> Result<(), Refusal> {
         let started = Instant::now();
-        let request = self.request(&target);
+        let request = self.source.request(&target);
         let scan = Box::pin(self.source.cluster.scan(target.node, request, self.fragment.as_ref(), &self.schema));
         match self.source.cluster.read_at_primary(target.node, first_chunk(&target), scan).await {
             Ok(stream) => {
@@ -269,54 +324,13 @@ impl Run {
         }
     }
 
-    /// Finds the target's chunks in the newest catalog view, since routes must always be the newest (R2).
     async fn route_again(&mut self, target: Target, refusal: Refusal) -> Result<(), Refusal> {
-        let deadline = *self.deadline.get_or_insert_with(|| Instant::now() + ROUTE_TIMEOUT);
-        if Instant::now() >= deadline {
-            return Err(refusal);
-        }
-        debug!(node = %target.node, error = %refusal, "fragment is routed again");
-        self.traffic.retries.fetch_add(1, Ordering::Relaxed);
-        tokio::time::sleep(ROUTE_PAUSE).await;
-        let view = self.source.cluster.catalog.current();
-        let mut chunks = Vec::with_capacity(target.chunks.len());
-        for (id, _) in &target.chunks {
-            let chunk = view
-                .chunk(*id)
-                .ok_or_else(|| Refusal::Conflict(format!("chunk {id} was dropped while the statement ran")))?;
-            chunks.push(Arc::clone(chunk));
-        }
-        self.waiting = route(&view, chunks.iter().map(AsRef::as_ref))?;
+        self.waiting = self.source.route_again(&target, refusal, &mut self.deadline, &self.traffic).await?;
         Ok(())
-    }
-
-    /// The request without the plan. The plan is added later, either encoded or as an object, depending on the node.
-    fn request(&self, target: &Target) -> wire::ScanRequest {
-        let stamp = self.source.stamp;
-        // The epochs of chunks may come from a newer view than the statement's.
-        let version = stamp.version.max(self.source.cluster.catalog.current().version());
-        wire::ScanRequest {
-            wire_version: WIRE_VERSION,
-            fragment_version: FRAGMENT_VERSION,
-            catalog_version: version.0,
-            snapshot: stamp.snapshot.0,
-            transaction: stamp
-                .own
-                .map(|(id, _)| wire::Transaction { producer: id.producer.0, sequence: id.sequence.0 }),
-            command: stamp.own.map_or(0, |(_, command)| command.0),
-            shard: target.shard.0.into(),
-            chunks: target
-                .chunks
-                .iter()
-                .map(|(chunk, epoch)| wire::ChunkRef { chunk: chunk.0, epoch: epoch.0 })
-                .collect(),
-            plan: Vec::new(),
-            query: stamp.query,
-        }
     }
 }
 
 /// The chunk by which a failover of the target's node is noticed. One catalog entry moves all its chunks.
-fn first_chunk(target: &Target) -> ChunkId {
+pub(super) fn first_chunk(target: &Target) -> ChunkId {
     target.chunks.first().map(|(chunk, _)| *chunk).unwrap_or_default()
 }

@@ -55,6 +55,7 @@ impl Session {
     fn manner(&self, statement: &Statement) -> Manner {
         match statement {
             Statement::Insert(_) if self.acts_on_commit() => Manner::InTransaction,
+            Statement::Explain { statement, .. } if matches!(**statement, Statement::Change(_)) => Manner::Repeated,
             Statement::Query(_)
             | Statement::LockingQuery(_)
             | Statement::Insert(_)

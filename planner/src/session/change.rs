@@ -1,5 +1,8 @@
 //! UPDATE and DELETE. A query finds the current rows. They are locked and deleted by their values, and new rows are
-//! inserted in the same transaction.
+//! inserted in the same transaction. The rows stay on their data nodes (`pushed`), unless the gateway needs them.
+
+mod explain;
+mod pushed;
 
 use std::collections::HashSet;
 use std::ops::Range;
@@ -8,44 +11,71 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray, BooleanArray, RecordBatch, RecordBatchOptions};
 use arrow::compute::{cast, concat_batches, filter_record_batch};
 use arrow::datatypes::{DataType, Field, Int64Type, Schema, SchemaRef};
+use datafusion::common::tree_node::TreeNode;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::TryStreamExt;
+use meridian_client::cluster::twins::Twins;
 use meridian_proto::catalog::Table;
-use meridian_proto::constraint::GeneratedKind;
+use meridian_proto::constraint::{GeneratedKind, Key};
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
 use meridian_proto::row_hash::row_hashes;
+use meridian_proto::rows::batch_bytes;
 use meridian_proto::schema::Column;
 use meridian_proto::{ColumnId, SqlType};
+use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
+use self::pushed::Way;
 use super::Session;
 use super::code::Write;
 use super::constraints::referring;
-use super::keeper::{Replaced, has_references};
+use super::keeper::{Keeper, Replaced, has_references};
 use super::query::{analyse, check_parameters, types_of};
 use super::returning::Written;
 use super::rows::{RowMaker, assign, check_updatable, read_by};
 use super::sink::commit_own;
 use super::statement::{Described, learn_all};
+use super::transaction::Moment;
 use super::write::{learn, literals};
 use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, has_hidden};
+use crate::exec::explain::{ChangePlan, Measured};
+use crate::exec::heavy::stoppable;
+use crate::exec::look_up::rows_like;
 use crate::outcome::{Outcome, RowStream};
 use crate::sql::change::{Change, STORED, is_default, parameter_number, value_name};
+use crate::sql::constraints::is_computed_from;
 use crate::sql::plan::{Planning, bind};
 use crate::sql::returning::Returning;
+use crate::stream::start;
 
 /// Size of the found rows at which they are written, while the query goes on. It keeps a piece below a message's limit.
 const PORTION_BYTES: usize = 16 << 20;
 
-/// The running query of an UPDATE or DELETE.
-pub(super) struct Search {
-    pub table: Arc<Table>,
-    rows: RowStream,
+/// An UPDATE or DELETE that its role may run.
+struct Asked<'a> {
+    change: &'a Change,
+    table: Arc<Table>,
+    catalog: &'a StatementCatalog,
+    parameters: &'a [ScalarValue],
+    cancel: &'a CancellationToken,
+}
+
+struct Ran {
+    outcome: Outcome,
+    row_count: u64,
+    plan: ChangePlan,
+    measured: Measured,
+}
+
+/// The query of an UPDATE or DELETE, and the meaning of its columns.
+struct SearchPlan {
+    query: Arc<dyn ExecutionPlan>,
     /// Builds the new rows; `None` for DELETE.
     maker: Option<RowMaker>,
     /// Positions in the table of the computed columns, which are the query's last.
@@ -55,6 +85,15 @@ pub(super) struct Search {
     /// The table's columns and the carried ones.
     written: SchemaRef,
     returning: Option<Returning>,
+    /// Whether the query may return only some of several equal rows.
+    spares_twins: bool,
+}
+
+/// The running query of an UPDATE or DELETE.
+pub(super) struct Search {
+    pub table: Arc<Table>,
+    rows: RowStream,
+    plan: SearchPlan,
     /// Numbers or hashes of the rows so far; `None` if the query cannot repeat a row.
     seen: Option<HashSet<u128>>,
     is_numbered: bool,
@@ -80,38 +119,86 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
+        Ok(self.run_change(change, parameters, cancel).await?.outcome)
+    }
+
+    async fn run_change(
+        &mut self,
+        change: &Change,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Ran, SqlError> {
+        let started = Instant::now();
         self.check_may_write(change.tag())?;
-        let mut moment = self.moment(cancel).await?;
+        let moment = self.moment(cancel).await?;
         let catalog = self.statement_catalog(&moment);
-        let mut search = self.search(change, &catalog, parameters, cancel).await?;
-        let table = Arc::clone(&search.table);
+        let asked = self.check_change(change, &catalog, parameters, cancel)?;
+        self.begin_write(&catalog, &asked.table, Write::Change(change)).await?;
+        let (mut found, mut way) = Box::pin(self.plan_change(&asked)).await?;
+        let planning = started.elapsed();
+        if let Ok(pushed) = &mut way
+            && let Some(detour) = Box::pin(self.broadcast(pushed, cancel)).await?
+        {
+            // A plan cannot run twice, and the sides of this one have run.
+            (found, way) = (Box::pin(self.plan_search(&asked, change.is_numbered(&asked.table))).await?, Err(detour));
+        }
+        let plan = shown_plan(&mut found, &way, cancel)?;
+        let (row_count, returned) = match way {
+            Ok(pushed) => Box::pin(self.change_on_nodes(&asked, &found, &pushed, moment)).await?,
+            Err(_) => Box::pin(self.change_here(&asked, found, moment)).await?,
+        };
+        let outcome = returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) });
+        Ok(Ran { outcome, row_count, plan, measured: Measured { planning, execution: started.elapsed() - planning } })
+    }
+
+    /// Changes rows that pass through the gateway. Returns their number, and the result of RETURNING.
+    async fn change_here(
+        &mut self,
+        asked: &Asked<'_>,
+        found: SearchPlan,
+        mut moment: Moment,
+    ) -> Result<(u64, Option<Outcome>), SqlError> {
+        let Asked { change, ref table, catalog, parameters, cancel } = *asked;
+        let mut twins = found.spares_twins.then(Twins::default);
+        let mut search = self.start_search(asked, found).await?;
+        let twins_memory = search.memory.new_empty();
         // A trigger may set any column.
-        let touches_keys = touches_keys(change, &table) || catalog.has_triggers(table.id);
-        let follows = touches_keys && has_references(&table, &catalog);
+        let touches_keys = touches_keys(change, table) || catalog.has_triggers(table.id);
+        let follows = touches_keys && has_references(table, catalog);
         // Keys may be swapped between rows, and rows may refer to one another. Such rows are judged together.
         let is_whole = change.returning.is_some()
             || catalog.has_triggers(table.id)
-            || touches_keys && (change.values.is_some() || !referring(&catalog, table.id).is_empty());
+            || touches_keys && (change.values.is_some() || !referring(catalog, table.id).is_empty());
         let (mut own, mut count, mut outcome) = (None, 0, None);
         while !search.is_done {
             let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
-            let Changed { gone, come, written } = self.before_change(&table, changed, &mut moment).await?;
-            if let Some(returning) = &search.returning {
-                let written = Written { table: &table, rows: written, catalog: &catalog };
+            let Changed { gone, come, written } = self.before_change(table, changed, &mut moment).await?;
+            if let Some(returning) = &search.plan.returning {
+                let written = Written { table, rows: written, catalog };
                 outcome = Some(self.returned(returning, written, parameters, change.tag(), cancel).await?);
             }
-            count += gone.num_rows();
-            let is_all = search.is_done && self.transaction.is_none();
-            let mut keeper = self.keeper(own.take(), &catalog, moment.command, cancel);
+            count += gone.num_rows() as u64;
+            if let Some(twins) = &mut twins {
+                twins.note_picked(&hashes_of_rows(table, &gone)?);
+                twins_memory.try_resize(twins.memory_bytes())?;
+            }
+            let is_all = search.is_done && self.transaction.is_none() && twins.is_none();
+            let mut keeper = self.keeper(own.take(), catalog, moment.command, cancel);
             let applied = match follows && is_whole {
-                true => Box::pin(keeper.apply(&table, gone, come, &moment)).await,
-                false => keeper.replace(&table, &gone, &come, &moment, is_all).await,
+                true => Box::pin(keeper.apply(table, gone, come, &moment)).await,
+                false => keeper.replace(table, &gone, &come, &moment, is_all).await,
             };
             own = self.give_back(keeper);
             applied?;
         }
+        if let Some(twins) = twins.filter(|twins| !twins.is_empty()) {
+            let mut keeper = self.keeper(own.take(), catalog, moment.command, cancel);
+            let spared = Box::pin(spare_twins(&mut keeper, table, twins, &moment)).await;
+            own = self.give_back(keeper);
+            spared?;
+        }
         commit_own(own).await?;
-        Ok(outcome.unwrap_or_else(|| Outcome::Done { tag: format!("{} {count}", change.tag()) }))
+        Ok((count, outcome))
     }
 
     /// Starts the query for the rows to change.
@@ -122,16 +209,34 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Search, SqlError> {
+        let asked = self.check_change(change, catalog, parameters, cancel)?;
+        self.begin_write(catalog, &asked.table, Write::Change(change)).await?;
+        let mut found = self.plan_search(&asked, change.is_numbered(&asked.table)).await?;
+        found.query = stoppable(found.query, cancel)?;
+        self.start_search(&asked, found).await
+    }
+
+    fn check_change<'a>(
+        &self,
+        change: &'a Change,
+        catalog: &'a StatementCatalog,
+        parameters: &'a [ScalarValue],
+        cancel: &'a CancellationToken,
+    ) -> Result<Asked<'a>, SqlError> {
         let table = catalog.target(&change.target.name)?;
         self.check_unclaimed(&catalog.view)?;
         catalog.check_table(&table, if change.values.is_some() { Privileges::UPDATE } else { Privileges::DELETE })?;
-        let values = change.values.as_deref().unwrap_or_default();
-        check_updatable(&table, values)?;
-        self.begin_write(catalog, &table, Write::Change(change)).await?;
+        check_updatable(&table, change.values.as_deref().unwrap_or_default())?;
+        Ok(Asked { change, table, catalog, parameters, cancel })
+    }
+
+    async fn plan_search(&self, asked: &Asked<'_>, is_numbered: bool) -> Result<SearchPlan, SqlError> {
+        let Asked { change, catalog, parameters, cancel, .. } = *asked;
+        let (table, values) = (Arc::clone(&asked.table), change.values.as_deref().unwrap_or_default());
         let computed: Vec<usize> = change.computed().filter_map(|(name, _)| table.schema.position(name)).collect();
         let catalog = with_stored(catalog, &table);
         let planning = self.planning(&catalog).with_parameters(parameters);
-        let (query, returning, carried) = queries(change, &table, &planning, &types_of(parameters))?;
+        let (query, returning, carried) = queries(change, &table, &planning, &types_of(parameters), is_numbered)?;
         let plan = planning.query(&query, &types_of(parameters))?;
         check_parameters(&plan, parameters)?;
         let plan = planning.analyze(valued(bind(plan, parameters)?, &table, carried.end, &computed, &planning)?)?;
@@ -146,18 +251,21 @@ impl Session {
             .map(|_| RowMaker::new(Arc::clone(&table), given, &planning, &self.gateway.base))
             .transpose()?;
         let maker = maker.map(|maker| self.for_triggers(maker, TriggerEvent::Update));
-        let plan = self.physical(&planning.optimize(plan)?, cancel).await?;
-        let rows = self.start_plan(plan, Some(table.id), cancel).await?;
+        let plan = planning.optimize(plan)?;
+        let spares_twins = table.primary_key().is_none() && picks_by_chance(&plan)?;
+        let query = self.cut_plan(&plan, cancel).await?;
+        Ok(SearchPlan { query, maker, computed, carried, written, returning, spares_twins })
+    }
+
+    async fn start_search(&mut self, asked: &Asked<'_>, found: SearchPlan) -> Result<Search, SqlError> {
+        let (change, table, cancel) = (asked.change, Arc::clone(&asked.table), asked.cancel);
+        let rows = self.start_plan(Arc::clone(&found.query), Some(table.id), cancel).await?;
         let (seen, is_numbered) = ((!change.others.is_empty()).then(HashSet::new), change.is_numbered(&table));
         let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
         Ok(Search {
             table,
             rows,
-            maker,
-            computed,
-            carried,
-            written,
-            returning,
+            plan: found,
             seen,
             is_numbered,
             replaced: self
@@ -186,7 +294,7 @@ impl Session {
         }
         let catalog = &with_stored(catalog, &table);
         let planning = self.planning(catalog);
-        let (query, returning, carried) = queries(change, &table, &planning, &known)?;
+        let (query, returning, carried) = queries(change, &table, &planning, &known, false)?;
         let (found, _) = analyse(&planning, &query, &known)?;
         learn_all(&mut known, found);
         let schema = match carried.is_empty() {
@@ -216,31 +324,34 @@ impl Search {
             if let Some(replaced) = &self.replaced {
                 batch = replaced.skip(&self.table, &batch)?;
             }
-            // A batch may share large buffers with others, so only its own part counts.
-            let bytes = batch.columns().iter().map(|column| column.to_data().get_slice_memory_size());
-            self.memory.try_grow(bytes.sum::<Result<usize, _>>()?)?;
+            self.memory.try_grow(batch_bytes(&batch))?;
             gone.push(whole_rows(&self.table, batch.columns()[..width].to_vec(), batch.num_rows())?);
             written.push(self.written_rows(&batch)?);
         }
         let gone = concat_batches(&self.table.schema.arrow(), &gone)?;
-        let written =
-            concat_batches(&self.written, written.iter().filter(|_| self.maker.is_some() || self.returning.is_some()))?;
-        let come =
-            if self.maker.is_some() { written.project(&(0..width).collect::<Vec<_>>())? } else { gone.slice(0, 0) };
+        let written = concat_batches(
+            &self.plan.written,
+            written.iter().filter(|_| self.plan.maker.is_some() || self.plan.returning.is_some()),
+        )?;
+        let come = if self.plan.maker.is_some() {
+            written.project(&(0..width).collect::<Vec<_>>())?
+        } else {
+            gone.slice(0, 0)
+        };
         Ok(Changed { gone, come, written })
     }
 
     fn written_rows(&self, batch: &RecordBatch) -> Result<RecordBatch, SqlError> {
         let mut columns = batch.columns()[..self.table.schema.columns.len()].to_vec();
-        if let Some(maker) = &self.maker {
-            for (position, values) in self.computed.iter().zip(&batch.columns()[self.carried.end..]) {
+        if let Some(maker) = &self.plan.maker {
+            for (position, values) in self.plan.computed.iter().zip(&batch.columns()[self.plan.carried.end..]) {
                 columns[*position] = Arc::clone(values);
             }
             let given: Vec<ArrayRef> = maker.given.iter().map(|position| Arc::clone(&columns[*position])).collect();
             columns = maker.complete(&given, batch.num_rows())?.columns().to_vec();
         }
-        columns.extend_from_slice(&batch.columns()[self.carried.clone()]);
-        Ok(RecordBatch::try_new(Arc::clone(&self.written), columns)?)
+        columns.extend_from_slice(&batch.columns()[self.plan.carried.clone()]);
+        Ok(RecordBatch::try_new(Arc::clone(&self.plan.written), columns)?)
     }
 
     /// Keeps only the first match for each row of the target table.
@@ -258,6 +369,41 @@ impl Search {
     }
 }
 
+/// The plan for EXPLAIN. A query that runs at the gateway gets its last form here.
+fn shown_plan(found: &mut SearchPlan, way: &Way, cancel: &CancellationToken) -> Result<ChangePlan, SqlError> {
+    Ok(match way {
+        Ok(pushed) => ChangePlan { rows: Arc::clone(&pushed.scan) as _, sides: pushed.sides.clone(), detour: None },
+        Err(detour) => {
+            found.query = stoppable(Arc::clone(&found.query), cancel)?;
+            ChangePlan { rows: Arc::clone(&found.query), sides: Vec::new(), detour: Some(detour) }
+        }
+    })
+}
+
+/// Whether a volatile function may have a say in which rows the query returns.
+fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
+    match plan {
+        LogicalPlan::Projection(values) => picks_by_chance(&values.input),
+        _ => Ok(plan.exists(|node| Ok(node.expressions().iter().any(Expr::is_volatile)))?),
+    }
+}
+
+/// Reads the table again, and writes the twins of changed rows that the statement has not picked.
+async fn spare_twins(
+    keeper: &mut Keeper,
+    table: &Arc<Table>,
+    mut twins: Twins,
+    moment: &Moment,
+) -> Result<(), SqlError> {
+    let Some(plan) = rows_like(&keeper.catalog.reader(), table, &[], &[], false)? else { return Ok(()) };
+    let mut batches = start(plan, &keeper.gateway, &keeper.cancel)?;
+    while let Some(rows) = batches.try_next().await? {
+        let spared = filter_record_batch(&rows, &twins.spared(&hashes_of_rows(table, &rows)?))?;
+        keeper.writes.send(table, spared, moment.stamp()).await?;
+    }
+    Ok(keeper.writes.settle().await?)
+}
+
 /// The catalog in which the query finds the hidden columns, too. A deletion names a row by all stored values.
 fn with_stored(catalog: &StatementCatalog, table: &Arc<Table>) -> StatementCatalog {
     if has_hidden(table) { catalog.with_result(STORED, catalog.stored_rows(table)) } else { catalog.clone() }
@@ -269,6 +415,7 @@ fn queries(
     table: &Table,
     planning: &Planning,
     types: &[Option<SqlType>],
+    is_numbered: bool,
 ) -> Result<(ast::Query, Option<Returning>, Range<usize>), SqlError> {
     let (mut returning, mut carried) = (change.returning.clone(), Vec::new());
     if let Some(returning) = returning.as_mut().filter(|_| !change.others.is_empty()) {
@@ -277,8 +424,8 @@ fn queries(
         };
         (*returning, carried) = returning.joined(table, &change.others, &columns_of)?;
     }
-    let first = table.schema.columns.len() + usize::from(change.is_numbered(table));
-    Ok((change.rows(table, &carried)?, returning, first..first + carried.len()))
+    let first = table.schema.columns.len() + usize::from(is_numbered);
+    Ok((change.rows(table, &carried, is_numbered)?, returning, first..first + carried.len()))
 }
 
 fn written_schema(table: &Table, plan: &LogicalPlan, carried: Range<usize>) -> SchemaRef {
@@ -290,16 +437,18 @@ fn written_schema(table: &Table, plan: &LogicalPlan, carried: Range<usize>) -> S
 
 /// Whether the change may affect a key or a foreign key.
 fn touches_keys(change: &Change, table: &Table) -> bool {
-    let may_change = |id: &ColumnId| {
-        let is_set = |(name, _): &(String, _)| table.schema.column(*id).is_some_and(|column| column.name == *name);
-        matches!(table.generated(*id), Some(GeneratedKind::Stored(_)))
-            || change.values.as_ref().is_none_or(|values| values.iter().any(is_set))
+    let reads_changed = |key: &Key| {
+        !key.is_plain()
+            && table.schema.columns.iter().any(|of| may_change(change, table, of.id) && is_computed_from(key, &of.name))
     };
-    table
-        .constraints
-        .iter()
-        .filter(|of| of.key().is_some() || of.foreign().is_some())
-        .any(|of| of.columns.iter().any(may_change) || of.key().is_some_and(|key| !key.is_plain()))
+    let mut keys = table.constraints.iter().filter(|of| of.key().is_some() || of.foreign().is_some());
+    keys.any(|of| of.columns.iter().any(|id| may_change(change, table, *id)) || of.key().is_some_and(reads_changed))
+}
+
+fn may_change(change: &Change, table: &Table, id: ColumnId) -> bool {
+    let is_set = |(name, _): &(String, _)| table.schema.column(id).is_some_and(|column| column.name == *name);
+    matches!(table.generated(id), Some(GeneratedKind::Stored(_)))
+        || change.values.as_ref().is_none_or(|values| values.iter().any(is_set))
 }
 
 /// Keeps the first `kept` columns, and converts the others to values for the table's columns `given`.

@@ -15,7 +15,7 @@ use crate::sql::syntax::parse_expression;
 
 pub(super) struct Check {
     pub name: String,
-    condition: Arc<dyn PhysicalExpr>,
+    pub condition: Arc<dyn PhysicalExpr>,
 }
 
 impl Check {

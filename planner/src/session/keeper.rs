@@ -15,6 +15,7 @@ use arrow::array::{ArrayRef, AsArray, NullArray, RecordBatch, UInt32Array};
 use arrow::datatypes::UInt32Type;
 use meridian_client::cluster::{Lock, LockWait, Transaction, rows_to_lock};
 use meridian_proto::catalog::Table;
+use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::{CommandId, Ts};
 use tokio_util::sync::CancellationToken;
 
@@ -144,23 +145,32 @@ impl Keeper {
         }
     }
 
-    /// Locks the hashes of rows, each in the chunk of its row.
-    async fn lock_keys(&mut self, table: &Arc<Table>, rows: &RecordBatch, hashes: &[RowKeys]) -> Result<(), SqlError> {
+    /// Locks the hashes of rows, each in the chunk of its row. Returns true if the rows are known to be newer than
+    /// all of their chunk. Every key contains the time, so their keys are free then.
+    async fn lock_keys(
+        &mut self,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+        hashes: &[RowKeys],
+    ) -> Result<bool, SqlError> {
         if hashes.iter().flatten().all(Option::is_none) {
-            return Ok(());
+            return Ok(false);
         }
         let (version, numbered) = (self.catalog.view.version(), numbered_keys(table, rows)?);
         let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, &numbered, version)).await?;
         // All transactions lock chunks in the same order, which avoids most deadlocks.
         parts.sort_by_key(|(chunk, _)| *chunk);
+        // Each question visits a shard, so one lookup is cheaper for several chunks.
+        let (time_min, mut are_newest) = (if parts.len() == 1 { time_min(table, rows) } else { None }, false);
         for (chunk, part) in parts {
             let numbers = part.column(rows.num_columns()).as_primitive::<UInt32Type>().values();
             let exclusive =
                 hashes.iter().flat_map(|of| numbers.iter().filter_map(|row| Some(of[*row as usize]? as u64))).collect();
-            let lock = Lock { exclusive, ..Lock::default() };
-            cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await?;
+            let lock = Lock { exclusive, wants_time_max: time_min.is_some(), ..Lock::default() };
+            let locked = cancellable(&self.cancel, self.writes.request_lock(chunk, lock, Ts(0), self.wait)).await?;
+            are_newest = time_min.zip(locked.time_max).is_some_and(|(new, known)| new > known);
         }
-        Ok(())
+        Ok(are_newest)
     }
 
     /// Makes schema changes wait for this transaction, as if it had staged these rows already.
@@ -200,10 +210,10 @@ impl Keeper {
     }
 }
 
-/// The lock that keeps a key in its table. It differs from the lock for writing the key, so that an upsert of a row and
-/// references to that row do not wait for one another.
-fn as_referenced(key: u128) -> u128 {
-    !key
+/// The earliest time of rows of a hypertable.
+fn time_min(table: &Table, rows: &RecordBatch) -> Option<i64> {
+    let position = table.schema.position_of(table.hypertable()?.time_column)?;
+    arrow::compute::min(&numbers_of_times(rows.column(position)).ok()?)
 }
 
 /// Rows that are cheap to split by chunk: the columns of a key, which include all dimensions, then the rows' numbers.

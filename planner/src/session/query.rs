@@ -334,10 +334,19 @@ impl Session {
         plan: &LogicalPlan,
         cancel: &CancellationToken,
     ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+        Ok(stoppable(self.cut_plan(plan, cancel).await?, cancel)?)
+    }
+
+    /// The physical plan with its fragments. Its joins do not watch `cancel` yet.
+    pub(super) async fn cut_plan(
+        &self,
+        plan: &LogicalPlan,
+        cancel: &CancellationToken,
+    ) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let base = &self.gateway.base;
         let plan = cancellable(cancel, base.query_planner().create_physical_plan(plan, base)).await?;
         let leaves = self.settings().is_on("meridian.enable_leaves");
-        Ok(stoppable(distribute(plan, leaves)?, cancel)?)
+        Ok(distribute(plan, leaves)?)
     }
 
     pub(super) async fn explain(
@@ -352,10 +361,18 @@ impl Session {
             Statement::Query(query) => (query.clone(), parameters.to_vec()),
             Statement::Execute { name, arguments } => {
                 let prepared = self.find_prepared(name)?;
+                if matches!(prepared.statement, Statement::Change(_)) {
+                    let parameters = self.evaluate_arguments(name, arguments, &prepared.parameters)?;
+                    let explain = Statement::Explain { options, statement: Box::new(prepared.statement.clone()) };
+                    return Box::pin(self.run_statement(&explain, &parameters, cancel)).await;
+                }
                 let Statement::Query(query) = &prepared.statement else {
                     return Err(SqlError::unsupported("EXPLAIN of this statement is not supported"));
                 };
                 (query.clone(), self.evaluate_arguments(name, arguments, &prepared.parameters)?)
+            }
+            Statement::Change(change) => {
+                return Box::pin(self.explain_change(options, change, parameters, cancel)).await;
             }
             Statement::Insert(_) => return Err(SqlError::unsupported("EXPLAIN INSERT is not supported")),
             Statement::Refused(error) => return Err(error.clone()),

@@ -38,17 +38,12 @@ impl Session {
         tag: &'static str,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let (columns, rows) = if let Some(positions) = returning.positions(written.table) {
-            let rows = written.rows.project(&positions)?;
-            let relation =
-                EmptyRelation { produce_one_row: false, schema: Arc::new(DFSchema::try_from(rows.schema())?) };
-            (output_columns(&LogicalPlan::EmptyRelation(relation))?, rows)
-        } else {
-            let PlannedQuery { columns, plan, .. } = self
-                .plan_by(&written.into_catalog()?, self.environment(), &returning.query()?, parameters, cancel)
-                .await?;
-            (columns, self.all_rows(plan, cancel).await?)
-        };
+        if let Some(positions) = returning.positions(written.table) {
+            return returned_columns(written.rows.project(&positions)?, tag);
+        }
+        let PlannedQuery { columns, plan, .. } =
+            self.plan_by(&written.into_catalog()?, self.environment(), &returning.query()?, parameters, cancel).await?;
+        let rows = self.all_rows(plan, cancel).await?;
         Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
     }
 
@@ -71,6 +66,13 @@ impl Written<'_> {
         let rows = self.rows.project(&(0..self.rows.num_columns()).filter(is_shown).collect::<Vec<_>>())?;
         Ok(self.catalog.with_result(WRITTEN, relation_of(rows)?))
     }
+}
+
+/// The result of a RETURNING that only names columns.
+pub(super) fn returned_columns(rows: RecordBatch, tag: &'static str) -> Result<Outcome, SqlError> {
+    let relation = EmptyRelation { produce_one_row: false, schema: Arc::new(DFSchema::try_from(rows.schema())?) };
+    let columns = output_columns(&LogicalPlan::EmptyRelation(relation))?;
+    Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag })
 }
 
 pub(super) fn relation_of(rows: RecordBatch) -> Result<Arc<dyn TableProvider>, SqlError> {

@@ -1,6 +1,8 @@
 //! Prepares rows for insertion into a table. Expressions are converted to the columns' types by PostgreSQL's assignment
 //! casts. Omitted columns get their defaults. NOT NULL and lengths are checked.
 
+mod shipped;
+
 use std::borrow::Cow;
 use std::sync::Arc;
 
@@ -176,6 +178,11 @@ impl RowMaker {
             };
             arrays.push(fit(array, column)?);
         }
+        self.checked(arrays, rows)
+    }
+
+    /// Computes the generated columns of whole rows, and checks the rows.
+    fn checked(&self, mut arrays: Vec<ArrayRef>, rows: usize) -> Result<RecordBatch, SqlError> {
         if !self.is_draft {
             self.work_out_stored(&mut arrays, rows)?;
         }

@@ -171,7 +171,7 @@ impl Session {
         Ok(sink.rows)
     }
 
-    fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {
+    pub(super) fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {
         self.transaction
             .as_mut()
             .map_or(own, |open| &mut open.writes)

@@ -99,12 +99,12 @@ impl Change {
 
     /// Query for the rows to change: the table's columns, the row's number if needed, `carried`, and the computed
     /// values.
-    pub(crate) fn rows(&self, table: &Table, carried: &[ast::Expr]) -> Result<ast::Query, SqlError> {
+    pub(crate) fn rows(&self, table: &Table, carried: &[ast::Expr], is_numbered: bool) -> Result<ast::Query, SqlError> {
         let has_hidden = table.schema.columns.iter().any(|column| column.is_hidden());
         let name = if has_hidden { format!("\"{STORED}\"") } else { self.target.written.to_string() };
         let shown = &self.target.shown;
         let mut rows = format!("{name} AS {shown}");
-        if self.is_numbered(table) {
+        if is_numbered {
             rows = format!("(SELECT *, row_number() OVER () AS \"{ROW_NUMBER}\" FROM {rows}) AS {shown}");
         }
         select(&format!("SELECT {shown}.* FROM {rows}"), self.with.clone(), |select| {

@@ -44,7 +44,7 @@ fn properties(function: &ScalarUDF) -> Option<&dyn Properties> {
     stated_by::<convert::Convert>(function)
         .or_else(|| stated_by::<json::ToJson>(function))
         .or_else(|| stated_by::<quantified::Quantified>(function))
-        .or_else(|| stated_by::<single::OnlyOne>(function))
+        .or_else(|| stated_by::<meridian_fragment::only_one::OnlyOne>(function))
         .or_else(|| stated_by::<spread::Spread>(function))
         .or_else(|| stated_by::<typed::Typed>(function))
         .or_else(|| stated_by::<untyped::Marked>(function))

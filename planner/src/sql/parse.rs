@@ -594,9 +594,11 @@ fn explain(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     let statement = Box::new(parse_statement(cursor)?);
     match *statement {
-        Statement::Query(_) | Statement::Insert(_) | Statement::Execute { .. } | Statement::Refused(_) => {
-            Ok(Statement::Explain { options, statement })
-        }
+        Statement::Change(_)
+        | Statement::Query(_)
+        | Statement::Insert(_)
+        | Statement::Execute { .. }
+        | Statement::Refused(_) => Ok(Statement::Explain { options, statement }),
         _ => Err(SqlError::unsupported("EXPLAIN of this statement is not supported")),
     }
 }

@@ -10,8 +10,9 @@ use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Distinct, Expr, FetchType, LogicalPlan, LogicalPlanBuilder, Subquery};
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::only_one::only_one;
 
-use super::functions::single::{only_one, up_to_two};
+use super::functions::single::up_to_two;
 
 #[derive(Debug)]
 pub(crate) struct SingleRows;

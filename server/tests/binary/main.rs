@@ -42,6 +42,7 @@ mod packages;
 mod peers;
 mod placement;
 mod plan_cache;
+mod pushed_changes;
 mod queries;
 mod random_changes;
 mod random_queries;

@@ -65,6 +65,7 @@ impl Round {
             };
             is_in_block =
                 statement.starts_with("BEGIN") || is_in_block && !["COMMIT", "ROLLBACK"].contains(&statement.as_str());
+            self.choose_way().await;
             if self.run(&statement).await {
                 succeeded += 1;
             } else if is_in_block {
@@ -74,6 +75,13 @@ impl Round {
         }
         self.run("COMMIT").await;
         assert!(succeeded > STEPS / 3, "the statements hardly test anything");
+    }
+
+    /// Sends some statements through the gateway that data nodes could run.
+    async fn choose_way(&mut self) {
+        let set = format!("SET meridian.enable_change_pushdown = {}", self.statements.choices.chance(70));
+        self.twins.ours.run(&set).await;
+        self.script.push(set);
     }
 
     async fn next_statement(&mut self) -> String {

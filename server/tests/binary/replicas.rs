@@ -102,7 +102,8 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
 
     let hanging = &cluster.data[(killed + 1) % 3];
     hanging.signal(libc::SIGSTOP);
-    assert_eq!(read().await, answers, "sent to the hanging node");
+    let (found, updated) = tokio::join!(read(), sql.rows("UPDATE still SET v = v RETURNING v"));
+    assert_eq!((found, updated.len()), (answers, 500), "sent to the hanging node");
     loader.wait_acknowledged(10).await;
     hanging.signal(libc::SIGCONT);
     until_whole(&sql).await;

@@ -17,8 +17,15 @@ const PIECE_BYTES: usize = 16 << 20;
 /// The deleted and the new rows of one chunk.
 #[derive(Default)]
 struct Part {
-    gone: Option<wire::DeletedRows>,
+    gone: Option<Gone>,
     come: Option<RecordBatch>,
+}
+
+/// The rows that a piece deletes.
+pub(super) enum Gone {
+    Named(wire::DeletedRows),
+    /// A portion at the chunk's primary, which has the new rows, too.
+    Portion(u64),
 }
 
 impl Transaction {
@@ -40,7 +47,7 @@ impl Transaction {
         let mut parts: BTreeMap<ChunkId, Part> = BTreeMap::new();
         if gone.num_rows() > 0 {
             for (chunk, cell) in self.inner.locate(table, gone, stamp.version).await? {
-                parts.entry(chunk).or_default().gone = Some(deleted_rows(table, &cell.rows)?);
+                parts.entry(chunk).or_default().gone = Some(Gone::Named(deleted_rows(table, &cell.rows)?));
             }
         }
         if come.num_rows() > 0 {
@@ -51,12 +58,24 @@ impl Transaction {
         self.send_parts(table, parts, stamp, is_all).await
     }
 
+    /// Like [`Self::change`], for rows that the primaries hold. The portions must be locked, and of different chunks.
+    pub async fn write_portions(
+        &mut self,
+        table: &Arc<Table>,
+        portions: &[wire::Portion],
+        stamp: StatementStamp,
+        is_all: bool,
+    ) -> Result<(), Refusal> {
+        let part = |of: &wire::Portion| (ChunkId(of.chunk), Part { gone: Some(Gone::Portion(of.id)), come: None });
+        self.send_parts(table, portions.iter().map(part).collect(), stamp, is_all).await
+    }
+
     /// Deletes all rows of the table that the statement sees. Otherwise like [`Self::change`].
     pub async fn empty(&mut self, table: &Arc<Table>, stamp: StatementStamp, is_all: bool) -> Result<(), Refusal> {
         let deadline = tokio::time::Instant::now() + super::WRITE_TIMEOUT;
         let view = self.inner.cluster.catalog.wait_for(stamp.version, deadline).await?;
         let all = || wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
-        let part = |chunk: ChunkId| (chunk, Part { gone: Some(all()), come: None });
+        let part = |chunk: ChunkId| (chunk, Part { gone: Some(Gone::Named(all())), come: None });
         let parts = view.chunks_of(table.id).map(|chunk| part(chunk.id)).collect();
         self.send_parts(table, parts, stamp, is_all).await
     }
@@ -88,7 +107,8 @@ impl Transaction {
                 self.confirm_old_locks().await?;
                 let piece = self.core.only(chunk);
                 let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
-                (request.deleted, request.has_locks) = (part.gone, self.has_locks_in(chunk));
+                request.has_locks = self.has_locks_in(chunk);
+                add_gone(&mut request, part.gone);
                 let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
                     self.failed = Some(refusal.clone());
                 })?;
@@ -99,6 +119,14 @@ impl Transaction {
             self.start_piece(piece, rows, part.gone, table.schema.version, stamp).await?;
         }
         self.settle().await
+    }
+}
+
+pub(super) fn add_gone(request: &mut wire::WriteRequest, gone: Option<Gone>) {
+    match gone {
+        Some(Gone::Named(rows)) => request.deleted = Some(rows),
+        Some(Gone::Portion(id)) => request.portion = Some(id),
+        None => {}
     }
 }
 

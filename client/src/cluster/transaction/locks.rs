@@ -32,6 +32,10 @@ pub struct Lock {
     pub shared: Vec<u64>,
     /// Rows that must be unchanged since the statement's snapshot.
     pub unchanged: Option<wire::DeletedRows>,
+    /// A portion at the chunk's primary, whose rows and keys are locked instead.
+    pub portion: Option<u64>,
+    /// Whether the answer is to have a bound of the chunk's times.
+    pub wants_time_max: bool,
 }
 
 /// How long to wait for locks of other transactions.
@@ -72,10 +76,21 @@ impl Transaction {
     /// `Conflict`: a row of `unchanged` was changed since the snapshot, or the chunk's node has restarted. 55P03 and
     /// 40P01 as in PostgreSQL.
     pub async fn lock(&mut self, chunk: ChunkId, lock: Lock, snapshot: Ts, wait: LockWait) -> Result<bool, Refusal> {
+        Ok(self.request_lock(chunk, lock, snapshot, wait).await?.is_locked)
+    }
+
+    /// Like [`Self::lock`], with the node's whole answer.
+    pub async fn request_lock(
+        &mut self,
+        chunk: ChunkId,
+        lock: Lock,
+        snapshot: Ts,
+        wait: LockWait,
+    ) -> Result<wire::LockResponse, Refusal> {
         self.check_failed()?;
         let started = Instant::now();
         let all = lock.unchanged.as_ref().is_some_and(|rows| rows.all);
-        let is_empty = lock.exclusive.is_empty() && lock.shared.is_empty() && !all;
+        let is_empty = lock.exclusive.is_empty() && lock.shared.is_empty() && lock.portion.is_none() && !all;
         let request = wire::LockRequest {
             wire_version: WIRE_VERSION,
             catalog_version: 0,
@@ -88,6 +103,8 @@ impl Transaction {
             wait_ms: 0,
             rows: lock.unchanged,
             snapshot: snapshot.0,
+            portion: lock.portion,
+            wants_time_max: lock.wants_time_max,
         };
         self.inner.open.note_locks(self.id.sequence.0, chunk);
         // A request that fails or is canceled may have taken its locks all the same.
@@ -113,10 +130,10 @@ impl Transaction {
                 if !is_empty {
                     self.held.chunks.insert(chunk, (Instant::now(), route.version));
                 }
-                return Ok(true);
+                return Ok(response);
             }
             match wait {
-                LockWait::No => return Ok(false),
+                LockWait::No => return Ok(response),
                 LockWait::AtMost(most) if started.elapsed() >= most => {
                     return Err(refused("55P03", "canceling statement due to lock timeout"));
                 }
@@ -281,7 +298,7 @@ pub fn rows_to_lock(table: &Table, rows: &RecordBatch) -> Result<Lock, Refusal> 
     let rows = change::deleted_rows(table, rows)?;
     // The low half of each row's hash.
     let exclusive = rows.hashes.as_chunks::<16>().0.iter().map(|hash| u128::from_le_bytes(*hash) as u64).collect();
-    Ok(Lock { exclusive, shared: Vec::new(), unchanged: Some(rows) })
+    Ok(Lock { exclusive, unchanged: Some(rows), ..Lock::default() })
 }
 
 fn packed(hashes: &[u64]) -> Vec<u8> {

@@ -6,7 +6,7 @@ use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, TransactionId, Ts};
 use super::Replica;
 use super::planted::{Bug, is_planted};
 use super::requests::{Answer, Decide, Decision, Question, Resolve, Step, Undo, Write, WriteAnswer, WriteMode};
-use super::state::deletion_of;
+use super::state::{ANY_TIME, deletion_of};
 use crate::deletion::{DeletedRows, Deletion};
 use crate::order::RowOrder;
 use crate::record::{AddedRows, Body, DecisionBody, LogRecord, RowsBody, Standing};
@@ -218,6 +218,15 @@ impl Replica {
     /// All undecided transactions with acknowledged rows here, each with its holder.
     pub fn stages(&self) -> impl Iterator<Item = (TransactionId, ChunkId)> + '_ {
         self.state.stages.iter().map(|(id, stage)| (*id, stage.holder))
+    }
+
+    /// A time that no row in the log exceeds, whether committed, staged or pending.
+    #[must_use]
+    pub fn time_max(&self) -> i64 {
+        let committed = self.state.invalidations.0.iter().map(|range| range.time);
+        let staged = self.state.stages.values().filter_map(|stage| stage.time);
+        let pending = self.log.pending().filter_map(rows_of).map(|(_, rows)| rows.added.time.unwrap_or(ANY_TIME));
+        committed.chain(staged).chain(pending).map(|(_, max)| max).fold(i64::MIN, i64::max)
     }
 
     /// Stages whose holders a reader must ask. A stage that this chunk decides commits above every snapshot read here.

@@ -158,6 +158,11 @@ impl Code {
         self.running.firing.is_some()
     }
 
+    /// Whether the planned statement calls a volatile function, or an outer statement is about to change the table.
+    pub(in crate::session) fn watches(&self, table: TableId) -> bool {
+        self.host.expects_writes.load(Ordering::Relaxed) || self.level.pending.iter().any(|(id, _)| *id == table)
+    }
+
     pub(in crate::session) fn check_may_set_role(&self, name: &str) -> Result<(), SqlError> {
         let refusal =
             || SqlError::new("42501", format!("cannot set parameter \"{name}\" within security-definer function"));
@@ -271,6 +276,9 @@ impl Session {
 }
 
 pub(super) fn changes_rows(statement: &Statement) -> bool {
+    if let Statement::Explain { options, statement } = statement {
+        return options.analyze && changes_rows(statement);
+    }
     matches!(statement, Statement::Insert(_) | Statement::Change(_) | Statement::Merge(_) | Statement::Steps(_))
 }
 

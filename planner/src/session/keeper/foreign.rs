@@ -12,12 +12,12 @@ use meridian_client::cluster::transaction::StatementStamp;
 use meridian_pgtypes::Format;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing};
-use meridian_proto::key_hash::key_hashes;
+use meridian_proto::key_hash::{as_referenced, key_hashes};
 use meridian_proto::{SqlType, Ts};
 
 use super::deferral::Dangling;
 use super::unique::key_text;
-use super::{Hashes, Keeper, Now, as_referenced};
+use super::{Hashes, Keeper, Now};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::session::constraints::referring;

@@ -9,11 +9,11 @@ use datafusion::execution::SessionState;
 use futures::TryStreamExt;
 use meridian_pgtypes::Format;
 use meridian_proto::catalog::Table;
-use meridian_proto::key_hash::Prehashed;
+use meridian_proto::key_hash::{Prehashed, as_referenced};
 
 use super::unique::{RowKeys, UniqueKey};
 use super::upsert::twice;
-use super::{Keeper, Now, Upsert, as_referenced};
+use super::{Keeper, Now, Upsert};
 use crate::error::SqlError;
 use crate::session::constraints::keys_of;
 use crate::session::transaction::Moment;
@@ -84,7 +84,7 @@ impl Watch {
         self.seen.iter_mut().for_each(Hashes::clear);
     }
 
-    /// Judges new rows in their order. `hashes` and `holders` have one entry for each key.
+    /// Judges new rows in their order. `hashes` has one entry for each key; `holders` too, or none.
     fn judge(
         &self,
         hashes: &[RowKeys],
@@ -103,7 +103,7 @@ impl Watch {
                 if is_own {
                     Some((key, None))
                 } else {
-                    holders[key].by_hash.get(&hash).map(|holder| (key, Some(*holder)))
+                    holders.get(key)?.by_hash.get(&hash).map(|holder| (key, Some(*holder)))
                 }
             };
             let found = (0..self.keys.len()).filter_map(conflict).min_by_key(|(key, _)| !is_arbiter[*key]);
@@ -122,6 +122,22 @@ impl Watch {
             }
         }
         verdict
+    }
+
+    /// Admits rows whose keys no stored row has.
+    fn admit_free(
+        &mut self,
+        table: &Table,
+        rows: &RecordBatch,
+        hashes: &[RowKeys],
+        upsert: Option<&Upsert>,
+        format: &Format,
+    ) -> Result<Admitted, SqlError> {
+        let verdict = self.judge(hashes, &[], upsert, |key, row| key.violated(table, rows, row, format));
+        verdict.error.map_or(Ok(()), Err)?;
+        self.seen.iter_mut().zip(verdict.taken).for_each(|(seen, taken)| seen.extend(taken));
+        let new = filter_record_batch(rows, &BooleanArray::from(verdict.is_new.clone()))?;
+        Ok(Admitted { written: new.clone(), new, is_written: verdict.is_new })
     }
 
     /// Notes the keys of updated rows, which must differ from those of the statement's other rows.
@@ -187,7 +203,9 @@ impl Keeper {
         upsert: Option<&Upsert>,
     ) -> Result<Admitted, SqlError> {
         let hashes = watch.hashes(rows)?;
-        self.lock_keys(table, rows, &hashes).await?;
+        if self.lock_keys(table, rows, &hashes).await? {
+            return watch.admit_free(table, rows, &hashes, upsert, &self.environment.format);
+        }
         let mut admitted = Vec::new();
         let mut parts = vec![(rows.clone(), hashes)];
         while let Some((part, hashes)) = parts.pop().filter(|(part, _)| part.num_rows() > 0) {
@@ -346,7 +364,7 @@ impl Keeper {
             going.extend(referenced);
         }
         self.lock_keys(table, gone, &going).await?;
-        self.lock_keys(table, come, &coming).await
+        self.lock_keys(table, come, &coming).await.map(drop)
     }
 
     /// Checks the keys of changed rows. Keys that are new to the table must be free once the old rows are deleted.

@@ -4,19 +4,11 @@
 
 use std::sync::{Arc, LazyLock};
 
-use arrow::array::{Array, ArrayRef, AsArray, UInt32Array};
-use arrow::compute::take;
+use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
-use datafusion::logical_expr::{
-    Accumulator, AggregateUDF, AggregateUDFImpl, ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Volatility,
-};
-use meridian_hyperfunctions::properties::Properties;
-
-use crate::error::SqlError;
-use crate::sql::errors::external;
+use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Expr, Signature, Volatility};
 
 const ROWS_KEPT: usize = 2;
 
@@ -25,13 +17,6 @@ pub(crate) fn up_to_two(value: Expr) -> Expr {
     static FUNCTION: LazyLock<AggregateUDF> =
         LazyLock::new(|| AggregateUDF::from(UpToTwo { signature: Signature::any(1, Volatility::Immutable) }));
     FUNCTION.call(vec![value])
-}
-
-/// The single value of such a list; NULL for a NULL list. Fails with 21000 if there are two values.
-pub(crate) fn only_one(values: Expr) -> Expr {
-    static FUNCTION: LazyLock<ScalarUDF> =
-        LazyLock::new(|| ScalarUDF::from(OnlyOne { signature: Signature::any(1, Volatility::Immutable) }));
-    FUNCTION.call(vec![values])
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -121,67 +106,11 @@ impl Accumulator for FirstValues {
     }
 }
 
-#[derive(Debug, PartialEq, Eq, Hash)]
-pub(crate) struct OnlyOne {
-    signature: Signature,
-}
-
-impl Properties for OnlyOne {
-    fn is_lasting(&self) -> bool {
-        true
-    }
-}
-
-impl ScalarUDFImpl for OnlyOne {
-    fn name(&self) -> &'static str {
-        "only_one"
-    }
-
-    fn signature(&self) -> &Signature {
-        &self.signature
-    }
-
-    fn return_type(&self, types: &[DataType]) -> Result<DataType> {
-        match types {
-            [DataType::List(element)] => Ok(element.data_type().clone()),
-            _ => internal_err!("only_one takes a list"),
-        }
-    }
-
-    fn return_field_from_args(&self, args: ReturnFieldArgs) -> Result<FieldRef> {
-        let [list] = args.arg_fields else { return internal_err!("only_one takes a list") };
-        let value = self.return_type(&[list.data_type().clone()])?;
-        Ok(Arc::new(Field::new(self.name(), value, true).with_metadata(list.metadata().clone())))
-    }
-
-    fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [lists] = args.args.as_slice() else { return internal_err!("only_one takes a list") };
-        let is_scalar = matches!(lists, ColumnarValue::Scalar(_));
-        let lists = lists.to_array(if is_scalar { 1 } else { args.number_rows })?;
-        let values = only_values(&lists)?;
-        if is_scalar {
-            return Ok(ColumnarValue::Scalar(ScalarValue::try_from_array(&values, 0)?));
-        }
-        Ok(ColumnarValue::Array(values))
-    }
-}
-
-fn only_values(lists: &ArrayRef) -> Result<ArrayRef> {
-    let Some(lists) = lists.as_list_opt::<i32>() else { return internal_err!("only_one takes a list") };
-    let index = |row: usize| match lists.value_length(row) {
-        _ if lists.is_null(row) => Ok(None),
-        0 => Ok(None),
-        1 => Ok(u32::try_from(lists.value_offsets()[row]).ok()),
-        _ => Err(external(SqlError::new("21000", "more than one row returned by a subquery used as an expression"))),
-    };
-    let indices = (0..lists.len()).map(index).collect::<Result<UInt32Array>>()?;
-    Ok(take(lists.values(), &indices, None)?)
-}
-
 #[cfg(test)]
 mod tests {
     use arrow::array::Int32Array;
     use arrow::datatypes::Int32Type;
+    use meridian_fragment::only_one::only_values;
 
     use super::*;
 

@@ -4,7 +4,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::path::Path;
-use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -26,6 +26,7 @@ struct Shared {
     connections: Mutex<Vec<Arc<AtomicBool>>>,
     /// Process that gets no answers; 0: none.
     deaf: AtomicU32,
+    bytes: Arc<AtomicUsize>,
 }
 
 impl Proxy {
@@ -63,6 +64,11 @@ impl Proxy {
         self.shared.deaf.store(process, Ordering::Release);
     }
 
+    /// Bytes that have passed, in both directions.
+    pub fn bytes(&self) -> usize {
+        self.shared.bytes.load(Ordering::Acquire)
+    }
+
     pub fn hear(&self) {
         self.shared.deaf.store(0, Ordering::Release);
     }
@@ -79,19 +85,21 @@ impl Shared {
         self.connections.lock().unwrap().push(Arc::clone(&is_silent));
         let (Ok(client_too), Ok(server_too)) = (client.try_clone(), server.try_clone()) else { return };
         let (requests, answers, shared) = (Arc::clone(&is_silent), is_silent, Arc::clone(self));
-        std::thread::spawn(move || pump(client, server, || requests.load(Ordering::Acquire)));
+        let bytes = Arc::clone(&self.bytes);
+        std::thread::spawn(move || pump(client, server, &bytes, || requests.load(Ordering::Acquire)));
         std::thread::spawn(move || {
             let is_held = || answers.load(Ordering::Acquire) || shared.deaf.load(Ordering::Acquire) == owner;
-            pump(server_too, client_too, is_held);
+            pump(server_too, client_too, &shared.bytes, is_held);
         });
     }
 }
 
 /// Copies bytes until one side ends, but none while `is_held`.
-fn pump(mut from: TcpStream, mut to: TcpStream, is_held: impl Fn() -> bool) {
+fn pump(mut from: TcpStream, mut to: TcpStream, bytes: &AtomicUsize, is_held: impl Fn() -> bool) {
     let mut buffer = vec![0; BUFFER_BYTES];
     loop {
         let count = from.read(&mut buffer).unwrap_or(0);
+        bytes.fetch_add(count, Ordering::Release);
         while is_held() {
             std::thread::sleep(LOOK_AGAIN);
         }

@@ -43,9 +43,13 @@ impl Statements {
             7 | 8 => {
                 format!("INSERT INTO {table} (k, d, {column}) SELECT k, d, k FROM {source} ON CONFLICT DO NOTHING")
             }
-            9..=11 => format!("UPDATE {table} t SET {column} = {value} WHERE {condition} RETURNING *"),
+            9 => format!("UPDATE {table} t SET {column} = {value} WHERE {}", self.subquery_condition()),
+            10 | 11 => format!("UPDATE {table} t SET {column} = {value} WHERE {condition} RETURNING *"),
             12 => format!("UPDATE {table} SET k = {k}, d = {d} WHERE k = {}", self.choices.pick(12)),
             13 => format!("UPDATE {table} t SET {column} = s.d FROM {source} WHERE s.k = t.k AND {condition}"),
+            14 if self.choices.chance(50) => {
+                format!("DELETE FROM {table} t WHERE d = {d} AND ({})", self.subquery_condition())
+            }
             14 => format!("DELETE FROM {table} t WHERE {condition} AND d = {d} RETURNING *"),
             15 => format!("DELETE FROM {table} t USING {source} WHERE s.k = t.k + {k} AND {condition}"),
             16 | 17 => format!(
@@ -116,6 +120,18 @@ impl Statements {
             2 => format!("(SELECT count(*) FROM {} o WHERE o.d = t.d)", self.choices.one_of(&TABLES)),
             _ => format!("t.{} + {}", self.column(), self.choices.pick(2)),
         }
+    }
+
+    fn subquery_condition(&mut self) -> String {
+        let (not, condition) = (*self.choices.one_of(&["", "NOT"]), self.condition());
+        let from = format!("FROM {} o WHERE o.k < {}", self.choices.one_of(&TABLES), self.choices.pick(12));
+        let test = match self.choices.pick(4) {
+            0 => format!("t.d {not} IN (SELECT o.d {from})"),
+            1 => format!("{not} EXISTS (SELECT 1 {from} AND o.d = t.d AND o.k > t.k)"),
+            2 => format!("{not} EXISTS (SELECT 1 {from} AND o.k < t.d)"),
+            _ => format!("t.k > (SELECT max(o.k) {from})"),
+        };
+        format!("{test} {} {condition}", self.choices.one_of(&["AND", "OR"]))
     }
 
     fn condition(&mut self) -> String {

@@ -43,3 +43,13 @@ INSERT INTO g DEFAULT VALUES RETURNING *;
 COMMIT;
 INSERT INTO g (a) VALUES (1) RETURNING *;
 CREATE TABLE mismatched (d text REFERENCES d); -- fails
+CREATE TABLE documents (body jsonb PRIMARY KEY);
+INSERT INTO documents VALUES ('1'), ('10'), ('{"a": [0, 2.5]}'), ('"\"1.0"'), ('"\"1"');
+INSERT INTO documents VALUES ('1.0'); -- fails
+INSERT INTO documents VALUES ('{"a": [0.0, 2.50]}'), ('10.00'), ('100.0'), ('1e2') ON CONFLICT DO NOTHING RETURNING *;
+CREATE TABLE days (day date PRIMARY KEY);
+--! SELECT create_hypertable('days', 'day');
+INSERT INTO days VALUES ('2024-01-05');
+INSERT INTO days VALUES ('2024-01-05'); -- fails
+INSERT INTO days VALUES ('2024-01-06'), ('2024-01-06'); -- fails
+INSERT INTO days VALUES ('2024-01-07'); SELECT 1; INSERT INTO days VALUES ('2024-01-07'); -- fails

@@ -1,0 +1,307 @@
+//! An UPDATE or DELETE on one shard. Its fragment finds the old rows and computes the new ones. They are collected by
+//! chunk, and offered to the gateway in rounds. The next round begins when the gateway has had all portions written.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt::Display;
+use std::mem::take;
+use std::sync::Arc;
+
+use arrow::array::{AsArray, RecordBatch};
+use arrow::compute::{concat_batches, filter_record_batch, max, min};
+use datafusion::execution::memory_pool::MemoryReservation;
+use futures::future::join_all;
+use futures::stream;
+use meridian_client::cluster::scan::with_schema;
+use meridian_client::cluster::split::{CellRows, split};
+use meridian_client::cluster::twins::Twins;
+use meridian_client::cluster::{CatalogView, ScanPart, ScanParts};
+use meridian_engine::DeletedRows;
+use meridian_proto::catalog::Table;
+use meridian_proto::key_hash::{as_referenced, key_hashes};
+use meridian_proto::row_hash::{numbers_of_times, row_hashes};
+use meridian_proto::rows::{batch_bytes, encode_rows};
+use meridian_proto::{ChunkId, Refusal, TransactionId, Ts, wire};
+use tokio::sync::oneshot;
+use tracing::debug;
+
+use crate::portions::{Portion, PortionKey};
+use crate::reads::Results;
+use crate::request::ScanCall;
+use crate::service::Inner;
+use crate::statement_error::refusal_of;
+
+/// Size of the found rows at which a round ends. Twice as much stays well below the 64 MiB of a write.
+const ROUND_BYTES: usize = 8 << 20;
+/// Memory of a deleted row: its hash, its lock, and the lock of a key.
+const GONE_BYTES: usize = 32;
+
+/// A running change. Dropping it ends the scan and discards the portions that are not written.
+struct Change {
+    service: Arc<Inner>,
+    call: ScanCall,
+    layout: wire::RowChange,
+    transaction: TransactionId,
+    table: Arc<Table>,
+    view: Arc<CatalogView>,
+    results: Results,
+    phase: Phase,
+    /// Rows of the scan that are not collected yet, each with the memory that they will take.
+    slices: VecDeque<(RecordBatch, usize)>,
+    round: Round,
+    offered: Vec<(PortionKey, oneshot::Receiver<()>)>,
+    twins: Twins,
+    memory: MemoryReservation,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Phase {
+    Picking,
+    /// The chunks are read again, in search of twins that were not picked.
+    Sparing,
+    Done,
+}
+
+#[derive(Default)]
+struct Round {
+    chunks: BTreeMap<ChunkId, Found>,
+    row_count: u64,
+    bytes: usize,
+}
+
+/// A portion in the making.
+#[derive(Default)]
+struct Found {
+    hashes: Vec<u128>,
+    time: Option<(i64, i64)>,
+    keys: Vec<u64>,
+    come: Vec<RecordBatch>,
+}
+
+impl Inner {
+    pub(crate) async fn change(
+        self: &Arc<Self>,
+        call: ScanCall,
+        layout: wire::RowChange,
+    ) -> Result<ScanParts, Refusal> {
+        let (transaction, _) = call.own.ok_or_else(|| malformed("no transaction"))?;
+        let view = self.office.view(call.version).await?;
+        let results = self.scan(call.clone()).await?;
+        let change = Box::new(Change {
+            service: Arc::clone(self),
+            call,
+            layout,
+            transaction,
+            table: Arc::clone(&results.table),
+            view,
+            results,
+            phase: Phase::Picking,
+            slices: VecDeque::new(),
+            round: Round::default(),
+            offered: Vec::new(),
+            twins: Twins::default(),
+            memory: self.portions.reservation(),
+        });
+        Ok(Box::pin(stream::try_unfold(change, |mut change| async move {
+            Ok(change.next().await?.map(|part| (part, change)))
+        })))
+    }
+}
+
+impl Change {
+    async fn next(&mut self) -> Result<Option<ScanPart>, Refusal> {
+        self.wait_until_written().await?;
+        if self.phase == Phase::Done {
+            return Ok(None);
+        }
+        while self.phase != Phase::Done && self.round.bytes < ROUND_BYTES {
+            let part = match self.slices.pop_front() {
+                Some((rows, bytes)) => self.collect(&rows, bytes)?,
+                None => self.read().await?,
+            };
+            if part.is_some() {
+                return Ok(part);
+            }
+        }
+        self.offer().map(|round| Some(ScanPart::Round(round)))
+    }
+
+    async fn wait_until_written(&mut self) -> Result<(), Refusal> {
+        if self.offered.is_empty() {
+            return Ok(());
+        }
+        let chunks: Vec<ChunkId> = self.offered.iter().map(|((_, chunk, _), _)| *chunk).collect();
+        let (node, mut views) = (self.service.node, self.service.cluster.catalog.subscribe());
+        let leads_all =
+            |view: &CatalogView| chunks.iter().all(|id| view.chunk(*id).is_some_and(|of| of.primary == node));
+        // A successor may answer the write. The portion would then stay here for ever.
+        let deposed = async { views.wait_for(|view| !leads_all(view)).await.is_ok() };
+        tokio::select! {
+            biased;
+            _ = join_all(self.offered.iter_mut().map(|(_, removed)| removed)) => {}
+            true = deposed => return Err(Refusal::Conflict("a chunk was moved or dropped".to_owned())),
+        }
+        self.offered.clear();
+        Ok(())
+    }
+
+    /// Takes the next part of the scan. Statistics are passed on.
+    async fn read(&mut self) -> Result<Option<ScanPart>, Refusal> {
+        match self.results.next().await? {
+            Some(ScanPart::Rows(rows)) if self.phase == Phase::Picking => {
+                let bytes = batch_bytes(&project(&rows, &self.layout.new_columns)?) + rows.num_rows() * GONE_BYTES;
+                self.queue(&rows, bytes);
+            }
+            Some(ScanPart::Rows(rows)) => {
+                let is_spared = self.twins.spared(&hashes_of(&self.table, &rows)?);
+                let spared = filter_record_batch(&rows, &is_spared).map_err(malformed)?;
+                self.queue(&spared, batch_bytes(&spared));
+            }
+            Some(statistics) => return Ok(Some(statistics)),
+            None if self.phase == Phase::Picking && !self.twins.is_empty() => {
+                let mut call = self.call.clone();
+                while let Some(input) = call.plan.children().pop().map(Arc::clone) {
+                    call.plan = input;
+                }
+                (self.results, self.phase) = (self.service.scan(call).await?, Phase::Sparing);
+            }
+            None => self.phase = Phase::Done,
+        }
+        Ok(None)
+    }
+
+    /// Cuts rows into slices that fit into a round.
+    fn queue(&mut self, rows: &RecordBatch, bytes: usize) {
+        let (count, total) = (bytes / ROUND_BYTES + 1, rows.num_rows());
+        let length = total.div_ceil(count).max(1);
+        let slice = |start: usize| (rows.slice(start, length.min(total - start)), bytes / count.min(total));
+        self.slices.extend((0..total).step_by(length).map(slice));
+    }
+
+    /// Adds rows to the round. Returns their columns for RETURNING, or a violation.
+    fn collect(&mut self, rows: &RecordBatch, bytes: usize) -> Result<Option<ScanPart>, Refusal> {
+        self.round.bytes += bytes;
+        self.memory.try_resize(self.round.bytes + self.twins.memory_bytes()).map_err(|error| refusal_of(&error))?;
+        if self.phase == Phase::Sparing {
+            for (chunk, rows) in self.by_chunk(rows)? {
+                self.round.chunks.entry(chunk).or_default().come.push(rows);
+            }
+            return Ok(None);
+        }
+        if let violation @ Some(_) = self.violation(rows)? {
+            self.phase = Phase::Done;
+            return Ok(Some(ScanPart::Round(wire::Round { violation, is_last: true, ..wire::Round::default() })));
+        }
+        for (chunk, rows) in self.by_chunk(rows)? {
+            let hashes = hashes_of(&self.table, &rows)?;
+            if self.layout.spares_twins {
+                self.twins.note_picked(&hashes);
+            }
+            self.round.chunks.entry(chunk).or_default().add(&self.table, &self.layout, &rows, hashes)?;
+        }
+        self.round.row_count += rows.num_rows() as u64;
+        let returned = &self.layout.returned;
+        (!returned.is_empty()).then(|| project(rows, returned).map(ScanPart::Rows)).transpose()
+    }
+
+    /// The first new row that violates a constraint, encoded.
+    fn violation(&self, rows: &RecordBatch) -> Result<Option<Vec<u8>>, Refusal> {
+        let Some(position) = self.layout.is_valid else { return Ok(None) };
+        let is_valid = rows.columns().get(position as usize).and_then(|column| column.as_boolean_opt());
+        let is_valid = is_valid.ok_or_else(|| malformed("no boolean column"))?;
+        let Some(row) = is_valid.iter().position(|is_valid| is_valid == Some(false)) else { return Ok(None) };
+        Ok(Some(encode_rows(&project(&rows.slice(row, 1), &self.layout.new_columns)?)?.to_vec()))
+    }
+
+    fn by_chunk(&self, rows: &RecordBatch) -> Result<Vec<(ChunkId, RecordBatch)>, Refusal> {
+        if rows.num_columns() < self.table.schema.columns.len() {
+            return Err(malformed("too few columns"));
+        }
+        if let [only] = self.call.chunks[..] {
+            return Ok(vec![(only.chunk, rows.clone())]);
+        }
+        let locate = |part: CellRows| match self.view.chunk_at(part.cell) {
+            Some(chunk) => Ok((chunk.id, part.rows)),
+            None => Err(Refusal::Conflict(format!("table {} was changed", self.table.name))),
+        };
+        split(&self.table, rows)?.into_iter().map(locate).collect()
+    }
+
+    fn offer(&mut self) -> Result<wire::Round, Refusal> {
+        let Round { chunks, row_count, bytes } = take(&mut self.round);
+        debug!(query = self.call.query, chunks = chunks.len(), row_count, bytes, "rows to change found");
+        for (chunk, found) in chunks {
+            let portion = found.finish(&self.table, self.call.snapshot)?;
+            self.offered.push(self.service.portions.insert(self.transaction, chunk, portion));
+        }
+        let portions =
+            self.offered.iter().map(|((_, chunk, id), _)| wire::Portion { chunk: chunk.0, id: *id }).collect();
+        Ok(wire::Round { portions, row_count, is_last: self.phase == Phase::Done, violation: None })
+    }
+}
+
+impl Drop for Change {
+    fn drop(&mut self) {
+        self.service.portions.remove(self.offered.iter().map(|(key, _)| *key));
+    }
+}
+
+impl Found {
+    fn add(
+        &mut self,
+        table: &Table,
+        layout: &wire::RowChange,
+        rows: &RecordBatch,
+        hashes: Vec<u128>,
+    ) -> Result<(), Refusal> {
+        self.hashes.extend(hashes);
+        if let Some(time) = table.hypertable().and_then(|of| table.schema.position_of(of.time_column)) {
+            let times = numbers_of_times(rows.column(time)).map_err(malformed)?;
+            let ranges = min(&times).zip(max(&times)).into_iter().chain(self.time);
+            self.time = ranges.reduce(|one, other| (one.0.min(other.0), one.1.max(other.1)));
+        }
+        if !layout.new_columns.is_empty() {
+            self.come.push(project(rows, &layout.new_columns)?);
+        }
+        layout.keys.iter().try_for_each(|key| self.add_key(table, key, rows))
+    }
+
+    /// R21: a transaction that wants to reuse a deleted key, or to refer to it, must wait.
+    fn add_key(&mut self, table: &Table, key: &wire::LockedKey, rows: &RecordBatch) -> Result<(), Refusal> {
+        let part = |position: &u32| {
+            let column = table.schema.columns.get(*position as usize)?;
+            Some((Arc::clone(rows.column(*position as usize)), &column.sql_type))
+        };
+        let parts: Vec<_> =
+            key.columns.iter().map(part).collect::<Option<_>>().ok_or_else(|| malformed("no such key"))?;
+        for hash in key_hashes(&parts, key.nulls_equal, key.seed).map_err(malformed)?.into_iter().flatten() {
+            self.keys.push(hash as u64);
+            self.keys.extend(table.hypertable().is_none().then_some(as_referenced(hash) as u64));
+        }
+        Ok(())
+    }
+
+    fn finish(self, table: &Table, snapshot: Ts) -> Result<Portion, Refusal> {
+        let Self { mut hashes, time, keys, come } = self;
+        hashes.sort_unstable();
+        hashes.dedup();
+        let locks = hashes.iter().map(|hash| *hash as u64).chain(keys).collect();
+        let gone = (!hashes.is_empty()).then(|| (Arc::new(DeletedRows { time, hashes: Some(hashes) }), snapshot));
+        let schema = table.schema.arrow();
+        let come = come.iter().map(|rows| with_schema(rows, &schema)).collect::<Result<Vec<_>, _>>()?;
+        Ok(Portion { gone, come: encode_rows(&concat_batches(&schema, &come).map_err(malformed)?)?, locks })
+    }
+}
+
+/// The hashes of rows whose first columns are the table's.
+fn hashes_of(table: &Table, rows: &RecordBatch) -> Result<Vec<u128>, Refusal> {
+    let columns = table.schema.columns.iter().map(|column| column.id).zip(rows.columns());
+    row_hashes(columns, rows.num_rows()).map_err(malformed)
+}
+
+fn project(rows: &RecordBatch, positions: &[u32]) -> Result<RecordBatch, Refusal> {
+    rows.project(&positions.iter().map(|position| *position as usize).collect::<Vec<_>>()).map_err(malformed)
+}
+
+fn malformed(reason: impl Display) -> Refusal {
+    Refusal::Protocol(format!("a change does not fit its plan: {reason}"))
+}

@@ -1,0 +1,84 @@
+//! UPDATE and DELETE on data nodes: which statements run there, and that their rows stay there.
+
+use crate::common::{Cluster, Postgres, Proxy, Sql, Twins};
+
+const SCHEMA: &str = "
+    CREATE TYPE mood AS ENUM ('bad', 'good');
+    CREATE TABLE m (time int NOT NULL, device text, v int NOT NULL DEFAULT 7 CHECK (v >= 0), tag varchar(3),
+        at time(1), mood mood, list int[], twice bigint GENERATED ALWAYS AS (v * 2) STORED);
+    CREATE TABLE o (device text, factor int);
+    CREATE TABLE parent (id int PRIMARY KEY, v int);
+    CREATE TABLE keyed (id int PRIMARY KEY, parent int REFERENCES parent, v int)";
+const ROWS: &str = "
+    INSERT INTO m SELECT t / 2, 'd' || t / 2 % 3, t / 2 FROM generate_series(0, 59) t;
+    INSERT INTO o VALUES ('d0', 10), ('d1', 20), ('d1', 20), (NULL, 4);
+    INSERT INTO parent VALUES (1);
+    INSERT INTO keyed SELECT n, 1 FROM generate_series(1, 5) n";
+
+#[tokio::test]
+async fn each_statement_goes_its_way_and_leaves_postgresqls_rows() {
+    let (cluster, postgres) = (Cluster::start(1, 2), Postgres::start());
+    let twins = Twins { ours: cluster.connect().await, theirs: postgres.connect().await };
+    tokio::join!(twins.ours.run(SCHEMA), twins.theirs.run(SCHEMA));
+    twins.ours.run("SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 15)").await;
+    twins.ours.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
+    tokio::join!(twins.ours.run(ROWS), twins.theirs.run(ROWS));
+    twins.compress().await;
+    for line in include_str!("pushed_changes.sql").lines().skip(1) {
+        if let Some((statement, way)) = line.split_once(" -- ") {
+            let plan = twins.ours.rows(&format!("EXPLAIN {statement}")).await;
+            assert!(plan[if way == "data nodes" { 1 } else { 2 }].contains(way), "{line}: {plan:#?}");
+        }
+        for statement in [line, "SELECT * FROM m; SELECT * FROM keyed"] {
+            let (ours, theirs) = twins.ask(statement).await;
+            assert_eq!(ours, theirs, "{line}");
+        }
+    }
+    a_deleted_key_is_locked(&twins.ours, &cluster.connect().await).await;
+    twins_that_are_not_picked_stay(&twins.ours).await;
+}
+
+async fn a_deleted_key_is_locked(sql: &Sql, other: &Sql) {
+    sql.run("BEGIN; DELETE FROM keyed WHERE id = 101").await;
+    other.run("SET lock_timeout = 20").await;
+    assert_eq!(other.fail("INSERT INTO keyed VALUES (101)").await.0, "55P03");
+    sql.run("COMMIT").await;
+    other.run("RESET lock_timeout; INSERT INTO keyed VALUES (101)").await;
+}
+
+async fn twins_that_are_not_picked_stay(sql: &Sql) {
+    for is_pushed in [true, false] {
+        sql.run(&format!("SET meridian.enable_change_pushdown = {is_pushed}; DELETE FROM m")).await;
+        sql.run("INSERT INTO m SELECT n % 2 * 20, 'd' FROM generate_series(1, 400) n").await;
+        let updated = sql.rows("UPDATE m SET v = 1 WHERE random() < 0.5 RETURNING v").await.len();
+        assert_eq!(sql.rows("SELECT count(*), count(*) FILTER (WHERE v = 1) FROM m").await, [format!("400|{updated}")]);
+        let deleted = sql.rows("DELETE FROM m WHERE random() < 0.5 RETURNING v").await.len();
+        assert_eq!(sql.one("SELECT count(*) FROM m").await, (400 - deleted).to_string());
+    }
+}
+
+#[tokio::test]
+async fn changed_rows_do_not_leave_their_data_node() {
+    let (mut cluster, proxy) = (Cluster::start(1, 0), Proxy::start());
+    cluster.add_data("dn1", &["--set", &format!("cluster.advertise={}", proxy.address())]);
+    proxy.lead_to(&cluster.data[0].cluster_address());
+    cluster.wait_ready();
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE m (time int PRIMARY KEY, v int CHECK (v >= 0), note text)").await;
+    sql.run("SELECT create_hypertable('m', 'time', chunk_time_interval => 5000)").await;
+    // 10 MB, which take two rounds.
+    sql.run("INSERT INTO m SELECT n, 0, repeat('x', 1000) FROM generate_series(0, 9999) n").await;
+
+    let before = proxy.bytes();
+    let plan = sql.rows("EXPLAIN ANALYZE UPDATE m SET v = v + 1").await;
+    assert_eq!(plan[..2], ["Update on m (actual rows=10000)", "  Changed On: data nodes"]);
+    assert_eq!(sql.fail("UPDATE m SET v = 9998 - time").await.0, "23514");
+    sql.run("DELETE FROM m USING (VALUES (0), (1)) s (rest) WHERE time % 4 = rest").await;
+    let bytes = proxy.bytes() - before;
+    assert!(bytes < 50_000, "{bytes} bytes, and the hashes of the deleted rows alone have 80,000");
+
+    sql.run("SET meridian.enable_change_pushdown = off; UPDATE m SET v = v + 1 WHERE time < 1000").await;
+    assert!(proxy.bytes() - before > 1_000_000, "500 rows go to the gateway and back");
+    cluster.data[0].restart();
+    assert_eq!(sql.rows("SELECT count(*), sum(v) FROM m").await, ["5000|5500"]);
+}
