@@ -501,7 +501,8 @@ impl LeafReader<'_> {
 }
 
 fn keeps_top(plan: &Arc<dyn ExecutionPlan>) -> bool {
-    plan.downcast_ref::<SortExec>().is_some() || plan.children().into_iter().any(keeps_top)
+    plan.downcast_ref::<SortExec>().is_some_and(|sort| sort.fetch().is_some())
+        || plan.children().into_iter().any(keeps_top)
 }
 
 /// Rows per piece. Rows with long texts are passed on in pieces of about [`PIECE_BYTES`], since an operator counts the

@@ -18,6 +18,7 @@ use crate::broadcast::BroadcastJoinExec;
 use crate::buckets::BucketAggregateExec;
 use crate::first_rows::{FirstRowsExec, FirstRowsMode};
 use crate::functions::{is_known_aggregate, is_known_scalar};
+use crate::gap_fill::GapFillExec;
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
 
@@ -46,6 +47,11 @@ pub fn check_allowed(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
 /// An operator that needs its whole input in one partition can be pushed down only when its input has just one.
 #[must_use]
 pub fn is_pushable(node: &dyn ExecutionPlan) -> bool {
+    // A final aggregate cannot spill on a shard. It moves only with gap filling, which can fall back to the gateway.
+    let is_final = node.downcast_ref::<AggregateExec>().is_some_and(|node| *node.mode() == AggregateMode::Final);
+    if is_final || node.is::<GapFillExec>() {
+        return false;
+    }
     !node.is::<ChunkScanExec>() && check_operator(node).is_ok() && check_functions(node).is_ok() && {
         let one_partition = node.children().iter().all(|child| child.output_partitioning().partition_count() == 1);
         one_partition || works_per_partition(node)
@@ -68,14 +74,15 @@ fn works_per_partition(node: &dyn ExecutionPlan) -> bool {
 fn check_operator(node: &dyn ExecutionPlan) -> Result<()> {
     let allowed = match node.downcast_ref::<AggregateExec>() {
         Some(aggregate) => {
-            use AggregateMode::{Partial, Single, SinglePartitioned};
-            matches!(aggregate.mode(), Partial | Single | SinglePartitioned)
+            use AggregateMode::{Final, Partial, Single, SinglePartitioned};
+            matches!(aggregate.mode(), Partial | Final | Single | SinglePartitioned)
         }
         None => {
             node.is::<ChunkScanExec>()
                 || node.is::<MetadataAggregateExec>()
                 || node.is::<BucketAggregateExec>()
                 || node.is::<FirstRowsExec>()
+                || node.is::<GapFillExec>()
                 || node.is::<FilterExec>()
                 || node.is::<BroadcastJoinExec>()
                 || node.is::<ProjectionExec>()

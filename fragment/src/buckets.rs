@@ -397,14 +397,15 @@ impl BucketAggregateExec {
 #[must_use]
 pub fn key_predicate(fragment: &Arc<dyn ExecutionPlan>) -> Option<Option<KeyPredicate>> {
     let mut node = fragment;
-    let aggregate = loop {
-        if let Some(aggregate) = node.downcast_ref::<AggregateExec>() {
-            break aggregate;
+    let (aggregate, trace) = loop {
+        if let Some(aggregate) = node.downcast_ref::<AggregateExec>()
+            && let Some(trace) = trace(aggregate.input())
+        {
+            break (aggregate, trace);
         }
         let [child] = node.children()[..] else { return None };
         node = child;
     };
-    let trace = trace(aggregate.input())?;
     let Want::Buckets(buckets) = trace.leaf.want() else { return None };
     let question = question_of(aggregate, &trace, Some(buckets.time))?;
     // The leaf must have exactly the bounds of the predicate. Otherwise the leaf may not rely on its bounds alone.

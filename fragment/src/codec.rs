@@ -36,6 +36,8 @@ use crate::broadcast::BroadcastJoinExec;
 use crate::buckets::BucketAggregateExec;
 use crate::first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
 use crate::functions;
+use crate::gap_fill::GapFillExec;
+use crate::gap_fill::message::Gaps;
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
 use crate::schemas::{decode_schema, encode_schema};
@@ -487,6 +489,7 @@ impl From<FirstSort> for KeySort {
 }
 
 const FIRST: u8 = b'f';
+const GAPS: u8 = b'g';
 
 impl First {
     fn encode_node(
@@ -529,8 +532,8 @@ impl First {
     }
 }
 
-/// Our own operators as extension nodes: the leaf, the aggregates of metadata and of buckets, and first rows. All but
-/// the leaf have one input. Functions travel by name and are looked up in the decoding context.
+/// Our own operators as extension nodes: the leaf, the aggregates of metadata and of buckets, first rows and gap
+/// filling. All but the leaf have one input. Functions travel by name and are looked up in the decoding context.
 #[derive(Debug, Default)]
 struct Codec {
     /// Length of the encoded leaf.
@@ -561,6 +564,9 @@ impl PhysicalExtensionCodec for Codec {
             Some((&join::KIND, bytes)) => {
                 Arc::new(join::decode(bytes, input, &PhysicalPlanDecodeContext::new(context, self), converter)?)
             }
+            Some((&GAPS, bytes)) => {
+                Arc::new(Gaps::decode(bytes).map_err(|error| unreadable(&error))?.over(Arc::clone(input))?)
+            }
             _ if bytes == BUCKETS => Arc::new(BucketAggregateExec::try_new(Arc::clone(input))?),
             Some(_) => return plan_err!("an operator of an unknown kind"),
         })
@@ -577,6 +583,11 @@ impl PhysicalExtensionCodec for Codec {
         }
         if node.is::<BucketAggregateExec>() {
             bytes.extend_from_slice(BUCKETS);
+            return Ok(());
+        }
+        if let Some(gaps) = node.downcast_ref::<GapFillExec>() {
+            bytes.push(GAPS);
+            bytes.extend(Gaps::of(gaps)?.encode_to_vec());
             return Ok(());
         }
         if let Some(first) = node.downcast_ref::<FirstRowsExec>() {

@@ -18,6 +18,7 @@ mod buckets;
 mod first_rows;
 pub mod only_one;
 mod broadcast;
+pub mod gap_fill;
 mod functions;
 mod allowed;
 mod sorted;

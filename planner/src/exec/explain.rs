@@ -349,7 +349,8 @@ fn pushed(scan: &RemoteScanExec) -> Vec<&'static str> {
                 "partial aggregate"
             }
             "AggregateExec" => "aggregate",
-            "SortExec" => "top-N",
+            "SortExec" if plan.fetch().is_some() => "top-N",
+            "GapFillExec" => "gap filling",
             "LocalLimitExec" | "GlobalLimitExec" => "limit",
             "FilterExec" => "filter",
             "BroadcastJoin" => "join",

@@ -1,5 +1,5 @@
-//! Runs a fragment at the gateway, after a failover or a move has spread its chunks over several shards. Aggregates,
-//! limits and orders hold for a whole partition, so the shards run only the leaf.
+//! Runs a fragment at the gateway, after a failover or a move has spread its chunks over several shards, or when it
+//! must spill. Aggregates, limits and orders hold for a whole partition, so the shards run only the leaf.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

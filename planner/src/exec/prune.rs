@@ -29,6 +29,8 @@ pub(crate) struct Targets {
     /// Targets, sorted by node and shard.
     pub targets: Vec<Target>,
     pub chunks_pruned: usize,
+    /// Whether all rows with the same space keys are on one target.
+    pub has_whole_keys: bool,
 }
 
 impl Targets {
@@ -87,13 +89,23 @@ pub(crate) fn prune(
     let mut kept = Vec::new();
     for chunk in view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active) {
         if overlaps(chunk, time) && slot_allowed(table, chunk.slot, &cells) {
-            kept.push((chunk.id, chunk));
+            kept.push(chunk.as_ref());
         } else {
             pruned += 1;
         }
     }
-    let targets = route(view, kept.into_iter().map(|(_, chunk)| chunk.as_ref()))?;
-    Ok(Targets { targets, chunks_pruned: pruned })
+    let targets = route(view, kept.iter().copied())?;
+    let has_whole_keys = targets.len() == 1 || has_whole_keys(&kept);
+    Ok(Targets { targets, chunks_pruned: pruned, has_whole_keys })
+}
+
+/// Whether the chunks of each slot share a shard. A move or a failover spreads them, and so do turns among shards.
+fn has_whole_keys(chunks: &[&Chunk]) -> bool {
+    let mut places = BTreeMap::new();
+    chunks.iter().all(|chunk| {
+        let place = (chunk.primary, chunk.shard_turn);
+        *places.entry(chunk.slot).or_insert(place) == place
+    })
 }
 
 /// Groups chunks by the shard that is their primary.

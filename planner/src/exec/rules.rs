@@ -10,6 +10,7 @@ mod cte_schemas;
 pub(crate) mod first_rows;
 pub(crate) mod merge_sorted;
 pub(crate) mod push_down;
+mod shard_gaps;
 pub(crate) mod top_buckets;
 mod window_order;
 
@@ -17,7 +18,7 @@ mod window_order;
 pub(crate) fn distribute(plan: Arc<dyn ExecutionPlan>, leaves: bool) -> Result<Arc<dyn ExecutionPlan>> {
     let plan = cte_schemas::relabel(plan)?;
     let plan = if leaves { first_rows::first_rows(plan)? } else { plan };
-    after_push_down(push_down::push_down(plan)?)
+    after_push_down(shard_gaps::fill_on_shards(push_down::push_down(plan)?)?)
 }
 
 /// Applies the rules that depend on the operators within fragments.

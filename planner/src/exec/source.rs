@@ -10,6 +10,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
 use datafusion::common::Result;
+use datafusion::common::tree_node::TreeNode;
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
@@ -17,6 +18,7 @@ use futures::StreamExt;
 use futures::stream::{self, BoxStream};
 use meridian_client::cluster::scan::with_schema;
 use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
+use meridian_fragment::gap_fill::GapFillExec;
 use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, encode};
 use meridian_proto::{CatalogVersion, ChunkId, CommandId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
@@ -46,6 +48,11 @@ impl PlannedFragment {
 
     pub(crate) fn plan(&self) -> &Arc<dyn ExecutionPlan> {
         &self.plan
+    }
+
+    /// Whether the gateway may succeed where a shard has failed. Gap filling sorts all groups, and shards cannot spill.
+    fn needs_spilling(&self, refusal: &Refusal) -> bool {
+        refusal.sqlstate() == "53200" && self.plan.exists(|node| Ok(node.is::<GapFillExec>())).unwrap_or(false)
     }
 }
 
@@ -153,6 +160,7 @@ impl FragmentSource for ClusterSource {
             traffic,
             context,
             waiting: vec![target],
+            is_too_large: false,
             gathered: None,
             current: None,
             deadline: None,
@@ -228,6 +236,8 @@ struct Run {
     context: Arc<TaskContext>,
     /// Shards that have the chunks, at the start or after a change of the route.
     waiting: Vec<Target>,
+    /// Whether the shard has run out of memory for the fragment.
+    is_too_large: bool,
     /// Rows of the fragment, if it runs at the gateway.
     gathered: Option<SendableRecordBatchStream>,
     current: Option<Current>,
@@ -251,6 +261,8 @@ impl Run {
             self.gathered = Some(self.gather()?);
         }
         let Some(rows) = &mut self.gathered else { return Ok(None) };
+        // Gap filling returns any number of batches without waiting, and the statement must still see a cancel.
+        tokio::task::yield_now().await;
         let Some(batch) = rows.next().await.transpose()? else { return Ok(None) };
         with_schema(&batch, &self.schema).map(Some).map_err(external)
     }
@@ -268,11 +280,11 @@ impl Run {
         })
     }
 
-    /// The next rows of a shard; `None` at their end, or when the chunks are no longer on one shard.
+    /// The next rows of a shard; `None` at their end, or when the gateway must run the fragment.
     async fn next_remote(&mut self) -> Result<Option<RecordBatch>, Refusal> {
         loop {
             let Some(mut current) = self.current.take() else {
-                if self.waiting.len() != 1 {
+                if self.waiting.len() != 1 || self.is_too_large {
                     return Ok(None);
                 }
                 let target = self.waiting.remove(0);
@@ -299,6 +311,9 @@ impl Run {
                     self.traffic.elapsed_us.fetch_add(u64::try_from(elapsed).unwrap_or(u64::MAX), Ordering::Relaxed);
                     self.deadline = None;
                 }
+                Err(refusal) if !current.has_returned && self.fragment.needs_spilling(&refusal) => {
+                    self.take_back(current.target);
+                }
                 Err(refusal) => {
                     // Returned rows cannot be taken back, so only a fragment that has returned none is retried.
                     if current.has_returned || !refusal.is_routing() {
@@ -319,9 +334,19 @@ impl Run {
                 self.current = Some(Current { target, started, stream, has_returned: false });
                 Ok(())
             }
+            Err(refusal) if self.fragment.needs_spilling(&refusal) => {
+                self.take_back(target);
+                Ok(())
+            }
             Err(refusal) if refusal.is_routing() => self.route_again(target, refusal).await,
             Err(refusal) => Err(refusal),
         }
+    }
+
+    fn take_back(&mut self, target: Target) {
+        debug!(node = %target.node, "fragment is too large for its shard, and runs at the gateway");
+        self.traffic.retries.fetch_add(1, Ordering::Relaxed);
+        (self.waiting, self.is_too_large) = (vec![target], true);
     }
 
     async fn route_again(&mut self, target: Target, refusal: Refusal) -> Result<(), Refusal> {

@@ -27,11 +27,12 @@ use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, ExprSchemable, Extension, LogicalPlan, LogicalPlanBuilder};
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::gap_fill::{Bound, Filled, Filling, Lookup};
 use meridian_hyperfunctions::gaps::{GAPFILL, INTERPOLATE, LOCF};
 use meridian_proto::SqlType;
 
 use self::bounds::{Bounds, without_cast};
-pub(crate) use self::node::{Bound, Filled, Filling, GapFill, Lookup};
+pub(crate) use self::node::GapFill;
 use super::comparisons::base_name;
 use super::errors::external;
 use super::functions::called;
@@ -393,7 +394,7 @@ impl<'a> Call<'a> {
     }
 }
 
-pub(crate) const BOUNDS_HINT: &str = "Specify start and finish as arguments or in the WHERE clause.";
+const BOUNDS_HINT: &str = "Specify start and finish as arguments or in the WHERE clause.";
 
 /// Names and types of the parameters that are bounds. `plan` has not been analyzed.
 pub(super) fn bound_parameters(plan: &LogicalPlan) -> Result<Vec<(String, SqlType)>> {

@@ -95,7 +95,36 @@ async fn gaps_are_filled_on_fresh_and_on_compressed_chunks() {
     sql.run("ALTER TABLE m SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')").await;
     assert!(!sql.rows("SELECT compress_chunk(c) FROM show_chunks('m') c").await.is_empty());
     check_all(&sql).await;
+
+    assert!(plan(&sql, "device").await.contains("gap filling"));
+    assert!(!plan(&sql, "length(device)").await.contains("gap filling"));
+    // One day of a device moves away from its other days.
+    let chunk = "SELECT chunk_name, data_nodes[1] FROM timescaledb_information.chunks WHERE range_start = '2024-01-02'";
+    let chunk = sql.one(chunk).await;
+    let (chunk, from) = chunk.split_once('|').unwrap();
+    let to = if from == "dn1" { "dn2" } else { "dn1" };
+    sql.run(&format!("CALL move_chunk('_timescaledb_internal.{chunk}', '{from}', '{to}')")).await;
+    assert!(!plan(&sql, "device").await.contains("gap filling"));
+    check_all(&sql).await;
     cluster.assert_no_panic();
+}
+
+async fn plan(sql: &Sql, group: &str) -> String {
+    let bucket = "time_bucket_gapfill('1 day', time, '2024-01-01', '2024-01-05')";
+    sql.rows(&format!("EXPLAIN ANALYZE SELECT {bucket}, locf(avg(v)) FROM m GROUP BY 1, {group}")).await.join("\n")
+}
+
+#[tokio::test]
+async fn groups_that_exceed_a_shards_memory_are_filled_at_the_gateway() {
+    let cluster = Cluster::start_with(1, 1, &["--set", "data.scan_memory=8MiB"]);
+    let sql = cluster.connect().await;
+    create(&sql).await;
+    sql.run("INSERT INTO m SELECT '2024-01-02', repeat('x', 1000) || n, 1 FROM generate_series(1, 10000) n").await;
+    let plan = plan(&sql, "device").await;
+    assert!(plan.contains("gap filling") && plan.contains("1 retries"), "{plan}");
+    let query = "SELECT count(*), sum(l) FROM (SELECT time_bucket_gapfill('1 day', time, '2024-01-01', '2024-01-05'), \
+                 locf(avg(v)) AS l FROM m WHERE device > 'b' GROUP BY 1, device) t";
+    assert_eq!(sql.one(query).await, "40000|30000");
 }
 
 #[tokio::test]
@@ -111,13 +140,10 @@ async fn gaps_are_filled_with_parameters_and_cancelled_in_time() {
     assert_eq!(row.get::<_, i64>(0), 5);
     // A range of microseconds has no end that anybody would see.
     sql.run("SET statement_timeout = '300ms'").await;
-    let (state, _) = sql
-        .fail(
-            "SELECT count(*) FROM (SELECT time_bucket_gapfill('1 us', time, '2000-01-01', '2024-01-01') FROM m \
-             GROUP BY 1) x",
-        )
-        .await;
-    assert_eq!(state, "57014");
+    for groups in ["1", "1, device"] {
+        let endless = "SELECT time_bucket_gapfill('1 us', time, '2000-01-01', '2024-01-01') FROM m";
+        assert_eq!(sql.fail(&format!("SELECT count(*) FROM ({endless} GROUP BY {groups}) x")).await.0, "57014");
+    }
     sql.run("SET statement_timeout = 0").await;
     let (state, message) = sql.fail("SELECT time_bucket_gapfill('1 day', time) FROM m GROUP BY 1").await;
     let expected = "missing time_bucket_gapfill argument: could not infer start from WHERE clause";

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use datafusion::common::{DFSchema, DFSchemaRef, Result, TableReference, internal_err};
 use datafusion::logical_expr::{Expr, LogicalPlan, UserDefinedLogicalNodeCore};
+use meridian_fragment::gap_fill::{Filled, Filling};
 
 /// Adds a row for each bucket that a group does not have.
 #[derive(Clone, Debug, PartialEq, Eq, Hash)]
@@ -16,57 +17,6 @@ pub(crate) struct GapFill {
     settings: Arc<LogicalPlan>,
     pub filling: Arc<Filling>,
     schema: DFSchemaRef,
-}
-
-/// Roles of the columns in gap filling. All numbers are places of columns.
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Filling {
-    /// Number of the aggregate's columns. They come first, in the rows and in the output.
-    pub columns: usize,
-    /// The column of the buckets.
-    pub time: usize,
-    /// Columns that have one value in a group.
-    pub groups: Vec<usize>,
-    /// Columns by which groups are told apart.
-    pub keys: Vec<usize>,
-    /// Columns of the output after those of the aggregate.
-    pub filled: Vec<Filled>,
-    /// Whether the settings have a time zone after the width.
-    pub has_zone: bool,
-    pub starts: Vec<Bound>,
-    pub finishes: Vec<Bound>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Filled {
-    /// `locf`: the value of the row before.
-    Last { value: usize, before: Option<Lookup>, null_is_missing: bool },
-    /// `interpolate`: a value on the line between the rows around the gap.
-    Line { value: usize, before: Option<Lookup>, after: Option<Lookup> },
-}
-
-impl Filled {
-    pub(crate) fn value(&self) -> usize {
-        match self {
-            Self::Last { value, .. } | Self::Line { value, .. } => *value,
-        }
-    }
-}
-
-/// Where a value from outside of the range is found.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Lookup {
-    /// A column of the rows, since it depends on the group.
-    Row(usize),
-    Setting(usize),
-}
-
-/// A bound of the range, from an argument or a condition.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) struct Bound {
-    pub setting: usize,
-    /// Whether the range begins, or ends, one unit of time after the value.
-    pub is_after: bool,
 }
 
 impl GapFill {

@@ -4,18 +4,17 @@ use std::sync::Arc;
 
 use arrow::array::{Array, ArrayRef, AsArray, Int64Array, RecordBatch, UInt32Array, new_null_array};
 use arrow::compute::{cast, concat_batches, partition, take};
-use arrow::datatypes::{DataType, Int64Type, IntervalMonthDayNanoType, SchemaRef};
+use arrow::datatypes::{DataType, IntervalMonthDayNanoType, SchemaRef};
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::execution::SendableRecordBatchStream;
 use futures::StreamExt;
 use meridian_hyperfunctions::BucketRange;
+use meridian_hyperfunctions::failures::refusal;
 use meridian_hyperfunctions::zone::Zone;
 
-use super::columns::Column;
+use super::columns::{Column, numbers};
+use super::filling::{Bound, Filling};
 use super::steps::{Step, Steps};
-use crate::error::SqlError;
-use crate::sql::errors::external;
-use crate::sql::gap_filling::{BOUNDS_HINT, Bound, Filling};
 
 pub(super) struct Filler {
     input: SendableRecordBatchStream,
@@ -117,13 +116,6 @@ pub(super) async fn one_row(mut settings: SendableRecordBatchStream) -> Result<O
     Ok(None)
 }
 
-/// A column of integers or times as numbers in the units of its type.
-pub(super) fn numbers(column: &ArrayRef) -> Result<Int64Array> {
-    let column =
-        if *column.data_type() == DataType::Date32 { cast(column, &DataType::Int32)? } else { Arc::clone(column) };
-    Ok(cast(&column, &DataType::Int64)?.as_primitive::<Int64Type>().clone())
-}
-
 fn times_of(steps: &[Step], time_type: &DataType) -> Result<ArrayRef> {
     let times: ArrayRef = Arc::new(Int64Array::from_iter_values(steps.iter().map(|step| step.time)));
     let times = if *time_type == DataType::Date32 { cast(&times, &DataType::Int32)? } else { times };
@@ -148,7 +140,7 @@ fn range_of(settings: &RecordBatch, filling: &Filling, time_type: &DataType) -> 
         let value = |bound: &Bound| {
             let value = numbers(settings.column(bound.setting))?;
             if value.is_null(0) {
-                return Err(external(SqlError::new("22023", null(name)).with_hint(BOUNDS_HINT)));
+                return Err(refused(null(name)));
             }
             // An infinity is no time that has a next one.
             Ok(value.value(0).saturating_add(i64::from(bound.is_after)))
@@ -161,9 +153,12 @@ fn range_of(settings: &RecordBatch, filling: &Filling, time_type: &DataType) -> 
         return BucketRange::of_integers(numbers(width)?.value(0), start, finish);
     }
     let is_date = *time_type == DataType::Date32;
-    BucketRange::of_times(width.as_primitive::<IntervalMonthDayNanoType>().value(0), zone, is_date, start, finish)
+    let width = width
+        .as_primitive_opt::<IntervalMonthDayNanoType>()
+        .ok_or_else(|| refused("bucket_width must be an interval"))?;
+    BucketRange::of_times(width.value(0), zone, is_date, start, finish)
 }
 
 fn refused(message: impl Into<String>) -> DataFusionError {
-    external(SqlError::new("22023", message))
+    refusal("22023", message)
 }

@@ -11,14 +11,11 @@ use arrow::array::{
 use arrow::compute::{CastOptions, cast, cast_with_options, interleave, take};
 use arrow::datatypes::{ArrowPrimitiveType, DataType, Float64Type, Int64Type};
 use datafusion::common::{DataFusionError, Result, internal_err};
+use meridian_hyperfunctions::failures::refusal;
 use meridian_proto::SqlType;
 
-use super::filler::numbers;
+use super::filling::{Filled, Lookup};
 use super::steps::{Step, Steps};
-use crate::error::SqlError;
-use crate::sql::comparisons::base_name;
-use crate::sql::errors::external;
-use crate::sql::gap_filling::{Filled, Lookup};
 
 /// A filled column, with what it remembers of the rows that have come out.
 pub(super) enum Column {
@@ -171,8 +168,15 @@ where
 }
 
 fn out_of_range(data_type: &DataType) -> DataFusionError {
-    let name = SqlType::of_arrow(data_type).map_or_else(|| "value".to_owned(), |sql_type| base_name(&sql_type));
-    external(SqlError::new("22003", format!("{name} out of range")))
+    let name = SqlType::of_arrow(data_type).map_or_else(|| "value".to_owned(), |sql_type| sql_type.to_string());
+    refusal("22003", format!("{name} out of range"))
+}
+
+/// A column of integers or times as numbers in the units of its type.
+pub(super) fn numbers(column: &ArrayRef) -> Result<Int64Array> {
+    let column =
+        if *column.data_type() == DataType::Date32 { cast(column, &DataType::Int32)? } else { Arc::clone(column) };
+    Ok(cast(&column, &DataType::Int64)?.as_primitive::<Int64Type>().clone())
 }
 
 /// Records of times and values.
@@ -187,7 +191,9 @@ struct Points<T: ArrowPrimitiveType> {
 impl<T: ArrowPrimitiveType> Points<T> {
     fn read(lookup: Option<Lookup>, rows: &RecordBatch, settings: &RecordBatch) -> Result<Option<Self>> {
         let Some((records, is_of_row)) = looked_up(lookup, rows, settings) else { return Ok(None) };
-        let Some(records) = records.as_struct_opt().cloned() else { return Ok(None) };
+        let Some(records) = records.as_struct_opt().filter(|records| records.num_columns() >= 2).cloned() else {
+            return Ok(None);
+        };
         let values = cast(records.column(1), &T::DATA_TYPE)?.as_primitive::<T>().clone();
         Ok(Some(Self { times: numbers(records.column(0))?, values, records, is_of_row }))
     }
@@ -226,7 +232,7 @@ impl Number for i64 {
         let (rise, run, part) =
             (distance(last.value, next.value), distance(last.time, next.time), distance(last.time, time));
         if run == 0 {
-            return Err(external(SqlError::new("22012", "division by zero")));
+            return Err(refusal("22012", "division by zero"));
         }
         // Each factor has 64 bits and a sign, so only the product of their sizes fits.
         let is_negative = (rise < 0) ^ (part < 0) ^ (run < 0);

@@ -1,0 +1,12 @@
+//! Gap filling: adds a row for each bucket that a group does not have. The input is sorted by group and time, so that
+//! one batch is held at a time, however long the range is.
+
+mod filling;
+mod steps;
+mod columns;
+mod filler;
+mod operator;
+pub(crate) mod message;
+
+pub use filling::{Bound, Filled, Filling, Lookup};
+pub use operator::{GapFillExec, Settings};
