@@ -1,7 +1,8 @@
 //! The leader's background work. It judges by heartbeats which nodes are alive, and brings access nodes into the group
 //! and out of it. When another member should lead instead, it stops sending, so that the others elect one ([`office`]).
-//! It also repairs and balances the copies of chunks ([`steering`]).
+//! It also repairs and balances the copies of chunks ([`steering`]), and starts due jobs ([`jobs`]).
 
+mod jobs;
 mod office;
 mod steering;
 
@@ -164,6 +165,7 @@ pub async fn run(
     let holding = office::hold(&group, || is_unfit(&group, &observed, dead_after));
     tokio::join!(
         holding,
+        jobs::run(&group, &observed, dead_after),
         tend(&group, &observed, voters_max, dead_after),
         steering::run(&group, &observed, repair_after)
     );

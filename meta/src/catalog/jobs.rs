@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::NounKey;
-use meridian_proto::command::{AlterJob, JobFailure, Reply};
+use meridian_proto::command::{AlterJob, Command, JobFailure, Reply};
 use meridian_proto::job::{FIRST_JOB, Job, JobError, Lease};
 use meridian_proto::{JobId, NodeId, Refusal, TableId, TimeUs};
 
@@ -13,6 +13,8 @@ use super::{Catalog, Outcome};
 const ERRORS_MAX: usize = 10;
 /// Bytes of a message that are kept.
 const MESSAGE_BYTES_MAX: usize = 1000;
+/// Runs on one access node at a time. TimescaleDB has as many background workers by default.
+const RUNS_MAX: usize = 16;
 /// TimescaleDB's text for a run whose process ended.
 const CRASH: &str = "job crash detected, see server logs";
 
@@ -64,7 +66,36 @@ impl Catalog {
         Ok(Reply::Done)
     }
 
-    /// Compares the number of runs, so that of several nodes that see a due job only one runs it.
+    /// The commands that start due jobs, the most overdue first. Each goes to the runner with the fewest runs.
+    #[must_use]
+    pub fn pick_runs(&self, runners: &[NodeId], now: TimeUs) -> Vec<Command> {
+        let mut due: Vec<_> = self.jobs.values().filter(|job| self.is_due(job, now)).collect();
+        due.sort_by_key(|job| job.history.next_start);
+        let mut busy: Vec<NodeId> = self.jobs.values().filter_map(|job| self.runner_of(job)).collect();
+        let start = |job: &Arc<Job>| {
+            let run = job.history.runs + 1;
+            let load = |node: &NodeId| busy.iter().filter(|other| *other == node).count();
+            // Equally busy runners take turns, so a retry meets another node.
+            let first = (run + u64::from(job.id.0)).checked_rem(runners.len() as u64)? as usize;
+            let in_turn = runners[first..].iter().chain(&runners[..first]).copied();
+            let node = in_turn.min_by_key(load).filter(|node| load(node) < RUNS_MAX)?;
+            busy.push(node);
+            Some(Command::StartJob { id: job.id, run, node, at: now })
+        };
+        due.into_iter().map_while(start).collect()
+    }
+
+    /// A run whose process has ended leaves no next start, so its job is due at once.
+    fn is_due(&self, job: &Job, now: TimeUs) -> bool {
+        job.is_scheduled && self.runner_of(job).is_none() && job.history.next_start.is_none_or(|start| start <= now)
+    }
+
+    fn runner_of(&self, job: &Job) -> Option<NodeId> {
+        let lease = job.history.lease?;
+        lease.holds(self.node(lease.node).map(AsRef::as_ref)).then_some(lease.node)
+    }
+
+    /// Repeats the leader's checks, since other entries may have come between its decision and this one.
     pub(super) fn start_job(&mut self, id: JobId, run: u64, node: NodeId, at: TimeUs) -> Outcome {
         let mut job = self.job(id)?;
         if !job.is_scheduled {
@@ -72,9 +103,11 @@ impl Catalog {
         }
         let holder = self.known_node(node)?;
         let lease = Lease { node, incarnation: holder.incarnation };
-        let held = job.history.lease.filter(|lease| lease.holds(self.node(lease.node).map(AsRef::as_ref)));
-        if job.history.runs + 1 != run || held.is_some() {
+        if job.history.runs + 1 != run || self.runner_of(&job).is_some() {
             return Err(Refusal::Conflict(format!("another node has run {run} of job {id}")));
+        }
+        if !self.is_due(&job, at) {
+            return Err(Refusal::Conflict(format!("job {id} was postponed")));
         }
         let history = &mut job.history;
         if history.lease.is_some() {
@@ -151,7 +184,6 @@ fn keep_error(errors: &mut Vec<JobError>, error: JobError) {
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::command::Command;
     use meridian_proto::job::{JobHistory, Schedule};
 
     use super::super::tests::{Lab, create_hypertable, create_table, start};
@@ -187,12 +219,25 @@ mod tests {
     }
 
     fn take(run: u64, node: u64) -> Command {
-        Command::StartJob { id: JOB, run, node: NodeId(node), at: TimeUs(10) }
+        Command::StartJob { id: JOB, run, node: NodeId(node), at: TimeUs(30) }
     }
 
     fn finish(run: u64, failure: Option<&str>) -> Command {
         let failure = failure.map(|text| JobFailure { sqlstate: "XX000".to_owned(), message: text.to_owned() });
-        Command::FinishJob { id: JOB, run, at: TimeUs(20), next_start: TimeUs(30), failure }
+        Command::FinishJob { id: JOB, run, at: TimeUs(30), next_start: TimeUs(30), failure }
+    }
+
+    #[test]
+    fn a_job_is_due_at_its_time_and_at_once_when_its_process_is_gone() {
+        let mut lab = lab();
+        let picked = |lab: &Lab, now| lab.catalog.pick_runs(&[NodeId(1), NodeId(2)], TimeUs(now));
+        assert!(picked(&lab, 0).is_empty());
+        assert!(lab.catalog.pick_runs(&[], TimeUs(30)).is_empty());
+        assert_eq!(picked(&lab, 30), [take(1, 2)]);
+        lab.ok(take(1, 2));
+        assert!(picked(&lab, 30).is_empty());
+        lab.ok(start(NodeId(2), 2, "d:2"));
+        assert_eq!(picked(&lab, 30), [take(2, 1)]);
     }
 
     #[test]

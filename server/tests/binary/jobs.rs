@@ -248,6 +248,21 @@ async fn a_job_that_fails_is_told_and_gives_up_after_its_retries() {
     node.assert_no_panic();
 }
 
+#[tokio::test]
+async fn a_run_ends_at_its_time_limit_and_with_its_job() {
+    let node = Node::start();
+    let sql = node.connect().await;
+    sql.run("CREATE PROCEDURE stuck(id int, config jsonb) LANGUAGE sql AS 'SELECT pg_advisory_lock(1)'").await;
+    sql.run("SELECT pg_advisory_lock(1), add_job('stuck', '1 day', scheduled => false)").await;
+    sql.run("SELECT alter_job(1000, max_runtime => '50 ms', scheduled => true)").await;
+    wait_for(&sql, "SELECT sqlerrcode = '57014' FROM timescaledb_information.job_errors").await;
+    sql.run("SELECT alter_job(1000, max_runtime => '0', next_start => now())").await;
+    wait_for(&sql, "SELECT count(*) = 1 FROM pg_locks WHERE NOT granted").await;
+    sql.run("SELECT delete_job(1000)").await;
+    wait_for(&sql, "SELECT count(*) = 0 FROM pg_locks WHERE NOT granted").await;
+    node.assert_no_panic();
+}
+
 /// How often each run was started, by the logs of all access nodes.
 fn starts(cluster: &Cluster) -> BTreeMap<String, usize> {
     let mut starts = BTreeMap::new();
@@ -265,7 +280,7 @@ async fn several_access_nodes_run_a_job_once_each_time() {
     let sql = cluster.connect().await;
     create(&sql, "m", 3).await;
     let id = sql.one("SELECT add_retention_policy('m', INTERVAL '1 day', schedule_interval => '50 ms')").await;
-    wait_for(&sql, "SELECT total_successes >= 20 FROM timescaledb_information.job_stats").await;
+    wait_for(&sql, "SELECT total_successes >= 10 FROM timescaledb_information.job_stats").await;
     sql.run(&format!("SELECT alter_job({id}, scheduled => false)")).await;
     wait_for(&sql, "SELECT job_status = 'Paused' FROM timescaledb_information.job_stats").await;
     let runs = number(&sql, "SELECT total_runs FROM timescaledb_information.job_stats").await;

@@ -76,10 +76,14 @@ impl Call {
 
     /// A time; one at infinity counts as the current time, as in TimescaleDB.
     pub(super) fn time(&mut self) -> Result<Option<TimeUs>, SqlError> {
-        let now = self.environment.statement_us;
-        let finite = |us: i64| if us == i64::MIN || us == i64::MAX { now } else { us };
+        let now = TimeUs(self.environment.statement_us);
+        Ok(self.any_time()?.map(|time| if time.is_finite() { time } else { now }))
+    }
+
+    /// A time, which may be infinite.
+    pub(super) fn any_time(&mut self) -> Result<Option<TimeUs>, SqlError> {
         Ok(match self.value(&SqlType::Timestamptz)? {
-            Some(ScalarValue::TimestampMicrosecond(us, _)) => us.map(finite).map(TimeUs),
+            Some(ScalarValue::TimestampMicrosecond(us, _)) => us.map(TimeUs),
             _ => None,
         })
     }

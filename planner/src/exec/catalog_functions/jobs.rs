@@ -141,7 +141,7 @@ pub(in crate::exec) async fn alter_job(mut call: Call) -> Result<Option<Row>, Sq
     let found = call.job("alter");
     let (interval, runtime_max, retries_max) = (call.interval()?, call.interval()?, call.integer()?);
     let (retry_period, is_scheduled, config) = (call.interval()?, call.flag()?, call.json()?);
-    let (mut next_start, if_exists) = (call.time()?, call.flag()?.unwrap_or(false));
+    let (mut next_start, if_exists) = (call.any_time()?, call.flag()?.unwrap_or(false));
     let check = call.text()?;
     let (is_fixed, initial_start, time_zone) = (call.flag()?, call.time()?, call.time_zone()?);
     let job = match found {

@@ -1,0 +1,40 @@
+//! Decides which jobs are due, and records for each run a lease of an access node. That node learns of the lease from
+//! the catalog, and runs the job.
+
+use std::time::{Duration, SystemTime};
+
+use futures::future::join_all;
+use meridian_proto::catalog::NodeState;
+use meridian_proto::{NodeId, TimeUs};
+
+use super::{Observed, attempt};
+use crate::raft::Group;
+
+/// Interval of the search for due jobs, and so the longest delay of a start.
+const TICK: Duration = Duration::from_millis(100);
+
+/// Runs as long as the member does. It acts only while the member leads.
+pub async fn run(group: &Group, observed: &Observed, dead_after: Duration) {
+    loop {
+        tokio::time::sleep(TICK).await;
+        if group.reign().is_none() || group.is_resting() {
+            continue;
+        }
+        let runners = runners(group, observed, dead_after);
+        let starts = group.read(|state| state.catalog.pick_runs(&runners, now()));
+        join_all(starts.into_iter().map(|start| attempt(group, start))).await;
+    }
+}
+
+/// The live access nodes with a recent heartbeat. A run on a silent node would wait until the node counts as dead.
+fn runners(group: &Group, observed: &Observed, dead_after: Duration) -> Vec<NodeId> {
+    let mut nodes: Vec<NodeId> = group.read(|state| {
+        state.catalog.access_nodes().filter(|node| node.state == NodeState::Live).map(|node| node.id).collect()
+    });
+    nodes.retain(|node| observed.sign(*node).is_some_and(|sign| sign.at.elapsed() <= dead_after / 2));
+    nodes
+}
+
+fn now() -> TimeUs {
+    TimeUs(i64::try_from(SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_micros()).unwrap_or_default())
+}
