@@ -112,6 +112,7 @@ fn create_hypertable(catalog: &mut Catalog) -> Result<TableId, Error> {
         data_nodes: vec![],
         if_not_exists: false,
         sealed: vec![],
+        indexes: vec![],
     };
     match apply(catalog, Command::CreateHypertable(create))? {
         Reply::Hypertable { table, .. } => Ok(table),

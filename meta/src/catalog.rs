@@ -197,7 +197,7 @@ impl Catalog {
                 self.create_object(object, replaces, if_not_exists)
             }
             Command::AlterObject(object) => self.alter_object(object),
-            Command::SetProgress { view, progress } => self.set_progress(view, progress),
+            Command::SetProgress { view, progress, read_chunks } => self.set_progress(view, progress, &read_chunks),
             Command::DropObject { oid } => self.drop_object(oid),
             Command::AdvanceSequence { oid, count } => self.advance_sequence(oid, count),
             Command::CreateRole(role) => self.create_role(*role),

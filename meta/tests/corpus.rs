@@ -59,6 +59,7 @@ fn commands() -> Vec<Command> {
             data_nodes: Vec::new(),
             if_not_exists: false,
             sealed: Vec::new(),
+            indexes: Vec::new(),
         }),
         Command::AllocateChunks {
             cells: vec![Cell { table: TableId(16_384), slot: Slot(1), start: TimeUs(0) }],

@@ -37,6 +37,7 @@ mod change_column;
 mod change_table;
 mod comments;
 mod truncate;
+mod default_indexes;
 mod hypertable;
 mod migrate;
 mod dimensions;

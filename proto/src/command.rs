@@ -99,6 +99,8 @@ pub enum Command {
     SetProgress {
         view: u32,
         progress: Progress,
+        /// The source's chunks at the refresh, if the aggregate was not in the catalog then.
+        read_chunks: Vec<ChunkId>,
     },
     /// Takes up to `count` values of a sequence.
     AdvanceSequence {
@@ -187,6 +189,8 @@ pub struct CreateHypertable {
     /// All chunks of the table, which their primaries have sealed without rows in these epochs. The command is refused
     /// if a chunk is missing here or has another epoch.
     pub sealed: Vec<(ChunkId, Epoch)>,
+    /// Default indexes that the table gets with its dimensions.
+    pub indexes: Vec<Constraint>,
 }
 
 /// `ALTER TABLE ... SET (timescaledb.compress ...)`.

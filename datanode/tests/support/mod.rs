@@ -176,6 +176,7 @@ impl Lab {
             data_nodes: Vec::new(),
             if_not_exists: false,
             sealed: Vec::new(),
+            indexes: Vec::new(),
         };
         self.propose(Command::CreateHypertable(hypertable)).await;
         let view = self.cluster.catalog.current();

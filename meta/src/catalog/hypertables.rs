@@ -39,6 +39,9 @@ impl Catalog {
         check_keys(&table, time.id, &space)?;
         self.check_no_reference_to(&table)?;
         self.check_sealed(&table, &create.sealed)?;
+        let mut table = Arc::unwrap_or_clone(table);
+        table.constraints.extend(create.indexes);
+        self.admit_constraints(&mut table)?;
 
         // The command cannot be refused from here on.
         self.counters.hypertable += 1;

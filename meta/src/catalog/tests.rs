@@ -120,6 +120,7 @@ pub(super) fn hyper(table: &str, space: &[(&str, Option<u32>)]) -> CreateHyperta
         data_nodes: Vec::new(),
         if_not_exists: false,
         sealed: Vec::new(),
+        indexes: Vec::new(),
     }
 }
 

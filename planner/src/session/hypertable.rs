@@ -77,7 +77,7 @@ impl Session {
             return answer(call, &table, hypertable.id, false);
         }
         let command = command_of(call, &table, self.settings().replication_factor())?;
-        let partitioned = partitioned(&table, &command, &catalog)?;
+        let mut partitioned = partitioned(&table, &command, &catalog)?;
         let has_rows = self.has_rows(&table, &moment, cancel).await?;
         if has_rows && !call.migrate_data {
             return Err(not_empty(&table.name));
@@ -91,7 +91,9 @@ impl Session {
             return answer(call, &table, Box::pin(self.migrate(call, &table, cancel)).await?, true);
         }
         if self.transaction.is_some() && !catalog.overlay.created.contains(&table.id) {
-            self.keep(Command::CreateHypertable(command))?;
+            let indexes = self.default_indexes(call, &table, &catalog).await?;
+            partitioned.constraints.extend_from_slice(&indexes);
+            self.keep(Command::CreateHypertable(CreateHypertable { indexes, ..command }))?;
             self.open_mut()?.overlay.altered.insert(table.id, Arc::new(partitioned));
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
             let highest =
@@ -111,9 +113,15 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Reply, SqlError> {
         let catalog = self.describing_catalog(false).await?;
-        let table = catalog.target(&call.table)?;
+        let mut table = Arc::unwrap_or_clone(catalog.target(&call.table)?);
         catalog.check_table_owner(&table)?;
-        let command = command_of(call, &table, self.settings().replication_factor())?;
+        let mut command = command_of(call, &table, self.settings().replication_factor())?;
+        command.indexes = self.default_indexes(call, &table, &catalog).await?;
+        // A table of the workspace gets all its constraints with the commit.
+        if self.transaction.is_some() && !command.indexes.is_empty() {
+            table.constraints.append(&mut command.indexes);
+            self.keep_table(table.clone())?;
+        }
         let sealed = |stored: &Table, sealed| {
             Command::CreateHypertable(CreateHypertable {
                 namespace: stored.namespace.clone(),
@@ -293,6 +301,7 @@ fn command_of(call: &HypertableCall, table: &Table, default_factor: Option<i64>)
         data_nodes: call.data_nodes.clone(),
         if_not_exists: call.if_not_exists,
         sealed: Vec::new(),
+        indexes: Vec::new(),
     })
 }
 

@@ -32,12 +32,15 @@ impl Session {
         // R17: the claim keeps out rows that the copy would miss.
         self.lock_table(old.id, None, cancel).await?;
         self.store_columns(old.id, cancel).await?;
-        let (old, catalog) = self.definition(old.id).await?;
+        let (mut old, catalog) = self.definition(old.id).await?;
+        let indexes = self.default_indexes(call, &old, &catalog).await?;
+        old.constraints.extend(indexes);
         let table = Name { schema: Some(INTERNAL.to_owned()), name: old.name.clone() };
         let create =
             CreateTable { table: table.clone(), columns: old.schema.columns.clone(), ..CreateTable::default() };
         let id = self.create_private(defined(&create, INTERNAL.to_owned(), &catalog)?.0, &catalog).await?;
-        self.partition(&HypertableCall { table: table.clone(), ..call.clone() }, cancel).await?;
+        self.partition(&HypertableCall { table: table.clone(), create_default_indexes: false, ..call.clone() }, cancel)
+            .await?;
         let source = InsertSource::Query(parse_query_text(&format!("SELECT * FROM {}", path(&old)))?);
         let copy = Insert { table, columns: Vec::new(), source, conflict: None, returning: None, overrides: false };
         Box::pin(self.insert(&Arc::new(copy), &[], cancel)).await?;

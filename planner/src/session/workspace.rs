@@ -48,7 +48,7 @@ impl Open {
                 overlay.objects.push(Arc::new(object.clone()));
             }
             Command::DropObject { oid } => overlay.dropped_objects.push(*oid),
-            Command::SetProgress { view, progress } => drop(overlay.refreshed.insert(*view, progress.clone())),
+            Command::SetProgress { view, progress, .. } => drop(overlay.refreshed.insert(*view, progress.clone())),
             Command::SetComment(comment) => overlay.comments.push(comment.clone()),
             _ => {}
         }

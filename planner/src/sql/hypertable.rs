@@ -298,9 +298,8 @@ impl Arguments {
             data_nodes: self.texts("data_nodes")?,
             if_not_exists: self.bool("if_not_exists")?.unwrap_or(false),
             migrate_data: self.bool("migrate_data")?.unwrap_or(false),
+            create_default_indexes: self.bool("create_default_indexes")?.unwrap_or(true),
         };
-        // Accepted without effect: segments are sorted by the columns that TimescaleDB would index.
-        let _ = self.bool("create_default_indexes")?;
         if generalized {
             match self.take("dimension") {
                 Some(Argument::Range { column, interval }) => (call.time_column, call.interval) = (column, interval),

@@ -470,6 +470,7 @@ pub struct HypertableCall {
     pub data_nodes: Vec<String>,
     pub if_not_exists: bool,
     pub migrate_data: bool,
+    pub create_default_indexes: bool,
 }
 
 /// A [`HypertableCall`] or a [`SpaceCall`] with computed arguments, or with a choice of result columns.

@@ -107,6 +107,8 @@ pub(crate) fn shown(table: &Table) -> Option<Vec<String>> {
         ("chunk_interval", shown_width(hypertable.chunk_interval_us, time.sql_type.arrow().is_integer())),
         ("hash_partitions", hashed.join(", ")),
         ("range_partitions", ranges.join(", ")),
+        // A dump creates all indexes by statements of their own.
+        ("create_default_indexes", "false".to_owned()),
     ];
     if table.replication_factor > 1 {
         options.push(("replication_factor", table.replication_factor.to_string()));

@@ -107,6 +107,7 @@ impl From<CreateHypertable> for wire::CreateHypertable {
             chunk_interval_us: create.chunk_interval_us,
             replication_factor: create.replication_factor.map(u32::from),
             may_replicate: true,
+            indexes: into_all(create.indexes),
             data_nodes: create.data_nodes,
             if_not_exists: create.if_not_exists,
             sealed: create.sealed.into_iter().map(|(chunk, epoch)| sealed_chunk(chunk, epoch)).collect(),
@@ -132,6 +133,7 @@ impl TryFrom<wire::CreateHypertable> for CreateHypertable {
             chunk_interval_us: wire.chunk_interval_us,
             replication_factor: factor.map(|n| narrow(n, "replication factor")).transpose()?,
             data_nodes: wire.data_nodes,
+            indexes: convert_all(wire.indexes)?,
             if_not_exists: wire.if_not_exists,
             sealed: wire.sealed.into_iter().map(|sealed| (ChunkId(sealed.chunk), Epoch(sealed.epoch))).collect(),
         })
@@ -242,8 +244,9 @@ impl From<Command> for wire::Command {
             Command::ReopenChunk { chunk, epoch } => {
                 Wire::ReopenChunk(wire::ReopenChunk { chunk: chunk.0, epoch: epoch.0 })
             }
-            Command::SetProgress { view, progress } => {
-                Wire::SetProgress(wire::SetProgress { view, progress: Some(progress.into()) })
+            Command::SetProgress { view, progress, read_chunks } => {
+                let read_chunks = read_chunks.into_iter().map(u64::from).collect();
+                Wire::SetProgress(wire::SetProgress { view, progress: Some(progress.into()), read_chunks })
             }
             Command::DropChunks { table, chunks } => {
                 let chunks = chunks.into_iter().map(u64::from).collect();
@@ -331,6 +334,7 @@ impl TryFrom<wire::Command> for Command {
             Wire::ReopenChunk(reopen) => Self::ReopenChunk { chunk: ChunkId(reopen.chunk), epoch: Epoch(reopen.epoch) },
             Wire::SetProgress(set) => Self::SetProgress {
                 view: set.view,
+                read_chunks: set.read_chunks.into_iter().map(ChunkId).collect(),
                 progress: required(set.progress, "progress of an aggregate")?.into(),
             },
             Wire::DropChunks(drop) => {
@@ -461,6 +465,7 @@ mod tests {
             data_nodes: vec!["dn1".into()],
             if_not_exists: true,
             sealed: vec![(ChunkId(5), Epoch(6))],
+            indexes: vec![],
         };
         let compression = |change| {
             Command::SetCompression(SetCompression { namespace: "public".into(), table: "weather".into(), change })

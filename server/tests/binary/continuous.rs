@@ -76,6 +76,23 @@ async fn concurrent_writers_refreshes_and_readers_agree() {
     other.wait_for("SELECT * FROM racks WHERE b > 800", &["896|0|7"]).await;
 }
 
+#[tokio::test]
+async fn chunks_that_are_dropped_before_a_new_aggregate_commits_are_stale_in_it() {
+    let cluster = Cluster::start(1, 1);
+    let (sql, other) = (cluster.connect().await, cluster.connect().await);
+    sql.run(TABLES).await;
+    other.run("INSERT INTO m VALUES (1, 1, 1), (150, 2, 1); SELECT pg_advisory_lock(1)").await;
+    let (name, query) = AGGREGATES[0];
+    let create =
+        format!("CREATE MATERIALIZED VIEW {name} WITH (tsdb.continuous) AS {query}; SELECT pg_advisory_lock(1)");
+    tokio::join!(sql.run(&create), async {
+        other.wait_for("SELECT count(*) FROM pg_locks WHERE NOT granted", &["1"]).await;
+        other.run("SELECT drop_chunks('m', 100); SELECT pg_advisory_unlock(1)").await;
+    });
+    assert_eq!(sql.one("SELECT count(*) FROM tens").await, "2");
+    refresh_and_compare(&sql, AGGREGATES[0], 0, END).await;
+}
+
 async fn create(cluster: &Cluster) -> Sql {
     let sql = cluster.connect().await;
     sql.run(TABLES).await;

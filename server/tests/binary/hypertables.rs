@@ -22,6 +22,11 @@ async fn further_dimensions_and_copies() {
 }
 
 #[tokio::test]
+async fn default_indexes() {
+    run(include_str!("hypertables/indexes.sql")).await;
+}
+
+#[tokio::test]
 async fn policies_and_jobs() {
     run(include_str!("hypertables/policies.sql")).await;
 }

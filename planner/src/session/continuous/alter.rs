@@ -108,7 +108,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         for aggregate in emptied.iter().filter_map(|table| catalog.aggregate_in(table.id)) {
             let progress = Progress { revision: aggregate.continuous.progress.revision + 1, ..Progress::default() };
-            self.keep(Command::SetProgress { view: aggregate.object.oid, progress })?;
+            self.keep(Command::SetProgress { view: aggregate.object.oid, progress, read_chunks: Vec::new() })?;
         }
         Ok(())
     }

@@ -160,6 +160,7 @@ impl Design {
             data_nodes: catalog.chosen_nodes(&self.source),
             if_not_exists: false,
             migrate_data: false,
+            create_default_indexes: false,
         }
     }
 

@@ -106,7 +106,10 @@ impl Session {
             watermark: self.watermark(&aggregate, &grid, cancel).await?,
             stale: stale.without(refresh.window).with(live).bounded(),
         };
-        self.keep(Command::SetProgress { view: refresh.view, progress })
+        let is_new = catalog.view.objects().all(|object| object.oid != refresh.view);
+        let read_chunks =
+            catalog.view.chunks_of(aggregate.source.id).take_while(|_| is_new).map(|chunk| chunk.id).collect();
+        self.keep(Command::SetProgress { view: refresh.view, progress, read_chunks })
     }
 
     /// Locks the aggregate's oldest chunk. This only saves work: the catalog refuses the second of two refreshes.

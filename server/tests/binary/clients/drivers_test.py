@@ -114,7 +114,8 @@ def check_sqlalchemy(driver):
     assert inspector.get_table_names() == ["readings"]
     assert inspector.has_table("readings") and not inspector.has_table("nothing")
     assert inspector.get_pk_constraint("readings")["constrained_columns"] == []
-    assert inspector.get_indexes("readings") == inspector.get_foreign_keys("readings") == []
+    assert [index["name"] for index in inspector.get_indexes("readings")] == ["readings_time_idx"]
+    assert inspector.get_foreign_keys("readings") == []
     table = sqlalchemy.Table("readings", sqlalchemy.MetaData(), autoload_with=engine)
     found = [(column.name, type(column.type), column.nullable) for column in table.columns]
     assert found == [
