@@ -9,6 +9,8 @@ mod data_nodes;
 mod dimensions;
 mod jobs;
 mod policies;
+mod policy_sets;
+mod chunk_lists;
 mod views;
 
 use std::fmt;
@@ -32,7 +34,7 @@ pub(super) use self::data_nodes::node_row;
 pub(super) use self::jobs::alter_job;
 use self::policies::Policy;
 pub(crate) use self::policies::{call_of, refresh_of_job};
-pub(super) use self::views::{JobView, job_errors, job_stats, jobs_view};
+pub(super) use self::views::{JobView, job_errors, job_stats, jobs_view, policy_columns, policy_rows};
 use super::catalog::StatementCatalog;
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
@@ -40,6 +42,7 @@ use crate::outcome::{Notice, record_field};
 use crate::sql::calls::hidden_name;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
+use crate::sql::set_function::SetFunction;
 
 /// One call of a function.
 pub(super) struct Call {
@@ -67,6 +70,8 @@ enum Returns {
     Void,
     /// A record, as text.
     Record,
+    /// The rows of a set, as an array of texts.
+    List,
 }
 
 const fn function(name: &'static str, returns: Returns, run: fn(Call) -> BoxFuture<'static, Answer>) -> Function {
@@ -97,6 +102,13 @@ const FUNCTIONS: &[Function] = &[
     function("add_compression_policy", Returns::Int4, |call| policies::add(Policy::Compression, call).boxed()),
     function("remove_retention_policy", Returns::Void, |call| policies::remove(Policy::Retention, call).boxed()),
     function("remove_compression_policy", Returns::Bool, |call| policies::remove(Policy::Compression, call).boxed()),
+    function("add_policies", Returns::Bool, |call| policy_sets::add(call).boxed()),
+    function("alter_policies", Returns::Bool, |call| policy_sets::alter(call).boxed()),
+    function("remove_policies", Returns::Bool, |call| policy_sets::remove(call).boxed()),
+    function("remove_all_policies", Returns::Bool, |call| policy_sets::remove_all(call).boxed()),
+    function("show_policies", Returns::List, |call| policy_sets::show(call).boxed()),
+    function("show_chunks", Returns::List, |call| chunk_lists::list(SetFunction::ShowChunks, call).boxed()),
+    function("drop_chunks", Returns::List, |call| chunk_lists::list(SetFunction::DropChunks, call).boxed()),
     function("add_job", Returns::Int4, |call| jobs::add_job(call).boxed()),
     function("alter_job", Returns::Record, |call| jobs::alter_job_record(call).boxed()),
     function("delete_job", Returns::Void, |call| jobs::delete_job(call).boxed()),
@@ -107,7 +119,11 @@ const FUNCTIONS: &[Function] = &[
 /// The function of that name for a statement; `None` for other names.
 pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Environment>) -> Option<Arc<ScalarUDF>> {
     let is_it = |function: &&Function| {
-        if function.is_procedure { name == hidden_name(function.name) } else { name == function.name }
+        if function.is_procedure || function.returns == Returns::List {
+            name == hidden_name(function.name)
+        } else {
+            name == function.name
+        }
     };
     let function = FUNCTIONS.iter().chain(data_nodes::FUNCTIONS).find(is_it)?;
     let signature = Signature::variadic_any(Volatility::Volatile);
@@ -156,6 +172,7 @@ impl ScalarUDFImpl for CatalogFunction {
             Returns::Int4 => DataType::Int32,
             Returns::Int8 => DataType::Int64,
             Returns::Bool => DataType::Boolean,
+            Returns::List => DataType::new_list(DataType::Utf8, true),
             Returns::Void | Returns::Record => DataType::Utf8,
         })
     }
@@ -166,6 +183,7 @@ impl ScalarUDFImpl for CatalogFunction {
             Returns::Int4 => SqlType::Int4.field(name, true),
             Returns::Int8 => SqlType::Int8.field(name, true),
             Returns::Bool => SqlType::Bool.field(name, true),
+            Returns::List => SqlType::Array(Box::new(SqlType::Text)).field(name, true),
             Returns::Void => CatalogType::Void.field(name, true),
             Returns::Record => SqlType::Text.field(name, true),
         }))

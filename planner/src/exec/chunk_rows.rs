@@ -125,6 +125,11 @@ async fn drop_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<R
 }
 
 impl StatementCatalog {
+    /// Runs `show_chunks` or `drop_chunks`.
+    pub(super) async fn chunk_names(&self, call: &SetCall) -> Result<Vec<Row>, SqlError> {
+        if call.function == SetFunction::DropChunks { drop_chunks(self, call).await } else { show_chunks(self, call) }
+    }
+
     /// Drops chunks by one entry of the catalog (R14). Answers those that were still there.
     pub(crate) async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
         if chunks.is_empty() {

@@ -1,4 +1,4 @@
-//! Views of the nodes, of the copies of chunks, and of their moves and damage.
+//! Views of the nodes, of the copies of chunks, and of their moves and damage. Also the experimental view of policies.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,6 +12,7 @@ use meridian_proto::{ChunkId, NodeId, Refusal, wire};
 use tokio::time::Instant;
 
 use super::catalog::StatementCatalog;
+use super::catalog_functions::{policy_columns, policy_rows};
 use super::chunk_rows::{data_nodes_of, node_name};
 use super::relation::{INTERNAL, chunk_name};
 use super::virtual_table::{ReadRows, Row, VirtualTable, count, text, texts};
@@ -33,7 +34,14 @@ pub(crate) struct ClusterView {
     rows: fn(StatementCatalog) -> ReadRows,
 }
 
-pub(crate) const CLUSTER_VIEWS: [ClusterView; 5] = [
+pub(crate) const CLUSTER_VIEWS: [ClusterView; 6] = [
+    ClusterView {
+        oid: 15_969,
+        schema: TIMESCALEDB_EXPERIMENTAL,
+        name: "policies",
+        columns: policy_columns,
+        rows: |catalog| async move { Ok(policy_rows(&catalog)) }.boxed(),
+    },
     ClusterView {
         oid: 15_961,
         schema: TIMESCALEDB_EXPERIMENTAL,

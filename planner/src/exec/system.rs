@@ -15,6 +15,7 @@ mod constraints;
 mod enums;
 mod information_schema;
 pub(crate) mod keywords;
+mod policy_rules;
 mod roles;
 mod sequence_state;
 mod sequences;

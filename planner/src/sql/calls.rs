@@ -2,6 +2,7 @@
 //! omitted ones, so that every planned call has its arguments by position.
 
 mod data_nodes;
+mod policy_sets;
 
 use datafusion::sql::sqlparser::ast::{
     self, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, ObjectName, ObjectNamePart,
@@ -282,6 +283,7 @@ impl Callable {
             .iter()
             .chain(data_nodes::CALLABLES)
             .chain(data_nodes::EXPERIMENTAL)
+            .chain(policy_sets::CALLABLES)
             .find(|callable| callable.name == name)
     }
 
@@ -368,7 +370,9 @@ pub(super) fn function_name(name: &ObjectName) -> Option<String> {
             let name = folded(name)?;
             let is_there = match schema.as_str() {
                 "_timescaledb_functions" | "_timescaledb_internal" => name.starts_with("policy_"),
-                "timescaledb_experimental" => data_nodes::EXPERIMENTAL.iter().any(|of| of.name == name),
+                "timescaledb_experimental" => {
+                    data_nodes::EXPERIMENTAL.iter().chain(policy_sets::CALLABLES).any(|of| of.name == name)
+                }
                 schema => ["pg_catalog", "public", "timescaledb"].contains(&schema),
             };
             is_there.then_some(name)

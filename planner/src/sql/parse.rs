@@ -60,6 +60,13 @@ fn refused(result: Result<Statement, SqlError>) -> Result<Statement, SqlError> {
     }
 }
 
+fn is_dumped_rule(cursor: &Cursor) -> bool {
+    let names =
+        ["integer_now", "policy_retention", "policy_compression", "policy_reorder", super::calls::REFRESH_POLICY];
+    let place = if cursor.is_word_at(2, "if") { 4 } else { 2 };
+    cursor.is_word_at(1, "rule") && names.iter().any(|name| cursor.is_word_at(place, name))
+}
+
 fn parse_tokens(text: &str, tokens: &[TokenWithSpan]) -> Result<Statement, SqlError> {
     refused(parse_statement(&mut Cursor::new(text, tokens)))
 }
@@ -89,6 +96,8 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         }
         "drop" if cursor.is_word_at(1, "table") => drop_table(cursor),
         "drop" if is_role_at(cursor, 1) => roles::drop_roles(cursor),
+        // A dump shows policies as rules. `--clean` drops their tables next, and the policies with them.
+        "drop" if is_dumped_rule(cursor) => Ok(Statement::Nothing { tag: "DROP RULE" }),
         "drop" if cursor.is_word_at(1, "owned") => roles::drop_owned(cursor),
         "grant" | "revoke" => roles::grant(cursor),
         "reassign" => roles::reassign_owned(cursor),

@@ -494,6 +494,9 @@ fn rewrite_call(function: &mut Function, callable: &Callable) -> Result<(), SqlE
     let name = &function.name;
     match callable.shape {
         Shape::Scalar | Shape::Record => list.args = callable.arguments(&list.args)?,
+        Shape::SetOfScalars if !sets::is_table(callable.name, &list.args) => {
+            list.args = callable.arguments(&list.args)?
+        }
         Shape::Procedure => {
             let types = vec!["unknown"; list.args.len()].join(", ");
             return Err(SqlError::new("42809", format!("{name}({types}) is a procedure"))
@@ -564,7 +567,8 @@ impl VisitorMut for Lift {
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         let Expr::Function(function) = expr else { return ControlFlow::Continue(()) };
         let callable = function_name(&function.name).and_then(|name| Callable::find(&name));
-        if callable.is_some_and(|callable| callable.shape == Shape::SetOfScalars) {
+        let FunctionArguments::List(list) = &function.args else { return ControlFlow::Continue(()) };
+        if callable.is_some_and(|of| of.shape == Shape::SetOfScalars && sets::is_table(of.name, &list.args)) {
             self.calls.push(function.to_string());
             *expr = Expr::Identifier(Ident::with_quote('"', format!("{HIDDEN}chunks")));
         }

@@ -28,16 +28,7 @@ impl Planning<'_> {
         function: SetFunction,
         args: Vec<Expr>,
     ) -> Result<Arc<dyn TableProvider>, SqlError> {
-        let mut call = SetCall {
-            function,
-            relation: None,
-            older_than: None,
-            newer_than: None,
-            is_by_creation: false,
-            is_verbose: false,
-            values: vec![],
-            environment: Arc::clone(self.environment()),
-        };
+        let mut call = SetCall::new(function, Arc::clone(self.environment()));
         let args = args.into_iter().map(|arg| self.with_values(arg)).collect::<Result<Vec<_>, _>>()?;
         if args.iter().all(Option::is_some) {
             let mut args = args.into_iter().flatten();
@@ -64,20 +55,10 @@ impl Planning<'_> {
         };
         let of_rows = bounds(older, newer, &self.relations().time_type(relation)?)?;
         let of_creation = bounds(before, after, &SqlType::Timestamptz)?;
-        call.is_by_creation = of_creation != (None, None);
-        if call.is_by_creation && of_rows != (None, None) {
-            let message = "cannot specify older_than or newer_than together with created_before or created_after";
-            return Err(SqlError::new("22023", message));
-        }
-        (call.older_than, call.newer_than) = if call.is_by_creation { of_creation } else { of_rows };
         if let [verbose] = verbose {
             call.is_verbose = self.constant(verbose.clone())?.cast_to(&DataType::Boolean)? == ScalarValue::from(true);
         }
-        if call.older_than.zip(call.newer_than).is_some_and(|(older, newer)| older <= newer) {
-            return Err(SqlError::new("22023", "invalid time range")
-                .with_hint("The start of the time range must be before the end."));
-        }
-        Ok(())
+        call.set_bounds(of_rows, of_creation)
     }
 
     /// Replaces the parameters in an argument by their values. `None` if they have no values yet.

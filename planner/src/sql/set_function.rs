@@ -9,6 +9,7 @@ use meridian_proto::{SqlType, TimeUs};
 
 use super::environment::Environment;
 use super::types::row_schema;
+use crate::error::SqlError;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum SetFunction {
@@ -59,6 +60,39 @@ pub(crate) struct SetCall {
     /// All arguments of a function that does not begin with a table.
     pub values: Vec<ScalarValue>,
     pub environment: Arc<Environment>,
+}
+
+/// The end and the start of a range of chunks.
+type Bounds = (Option<TimeUs>, Option<TimeUs>);
+
+impl SetCall {
+    /// A call whose arguments are all NULL.
+    pub(crate) fn new(function: SetFunction, environment: Arc<Environment>) -> Self {
+        Self {
+            function,
+            relation: None,
+            older_than: None,
+            newer_than: None,
+            is_by_creation: false,
+            is_verbose: false,
+            values: vec![],
+            environment,
+        }
+    }
+
+    pub(crate) fn set_bounds(&mut self, of_rows: Bounds, of_creation: Bounds) -> Result<(), SqlError> {
+        self.is_by_creation = of_creation != (None, None);
+        if self.is_by_creation && of_rows != (None, None) {
+            let message = "cannot specify older_than or newer_than together with created_before or created_after";
+            return Err(SqlError::new("22023", message));
+        }
+        (self.older_than, self.newer_than) = if self.is_by_creation { of_creation } else { of_rows };
+        if self.older_than.zip(self.newer_than).is_some_and(|(older, newer)| older <= newer) {
+            return Err(SqlError::new("22023", "invalid time range")
+                .with_hint("The start of the time range must be before the end."));
+        }
+        Ok(())
+    }
 }
 
 impl SetFunction {

@@ -28,7 +28,7 @@ async fn default_indexes() {
 
 #[tokio::test]
 async fn policies_and_jobs() {
-    run(include_str!("hypertables/policies.sql")).await;
+    run(concat!(include_str!("hypertables/policies.sql"), include_str!("hypertables/policy_sets.sql"))).await;
 }
 
 #[tokio::test]

@@ -25,7 +25,7 @@ const RETRY_S: i64 = 300;
 
 impl StatementCatalog {
     /// All jobs by id, with the changes of the open transaction.
-    pub(super) fn jobs(&self) -> Vec<Arc<Job>> {
+    pub(in crate::exec) fn jobs(&self) -> Vec<Arc<Job>> {
         let mut jobs: BTreeMap<JobId, Arc<Job>> = self.view.jobs().map(|job| (job.id, Arc::clone(job))).collect();
         let deferred = self.deferred.as_ref().map(|deferred| deferred.commands()).unwrap_or_default();
         for command in self.overlay.jobs.iter().chain(&deferred) {

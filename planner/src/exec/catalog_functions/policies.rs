@@ -58,7 +58,7 @@ impl Policy {
         }
     }
 
-    fn word(self) -> &'static str {
+    pub(super) fn word(self) -> &'static str {
         match self {
             Self::Retention => "retention",
             Self::Compression => "compression",
@@ -76,19 +76,24 @@ impl Policy {
         }
     }
 
-    fn schedule(self, table: &Table) -> Schedule {
+    pub(super) fn schedule(self, table: &Table) -> Schedule {
         let hours = |hours: i64| IntervalMonthDayNano { nanoseconds: hours * US_PER_HOUR * 1000, ..no_time() };
         let minutes = |minutes: i64| IntervalMonthDayNano { nanoseconds: minutes * 60_000_000_000, ..no_time() };
-        let half_us = table.hypertable().map_or(0, |of| of.chunk_interval_us / 2).clamp(1, 12 * US_PER_HOUR);
+        let half_us = table.hypertable().map_or(0, |of| of.chunk_interval_us / 2).max(1);
         let (interval, runtime_max, retry_period) = match self {
             Self::Retention => (IntervalMonthDayNano { days: 1, ..no_time() }, minutes(5), minutes(5)),
+            Self::Reorder if !is_integer(table) => {
+                (IntervalMonthDayNano { nanoseconds: half_us.saturating_mul(1000), ..no_time() }, no_time(), minutes(5))
+            }
             Self::Refresh | Self::Reorder => (IntervalMonthDayNano { days: 4, ..no_time() }, no_time(), minutes(5)),
             Self::Compression if is_integer(table) => {
                 (IntervalMonthDayNano { days: 1, ..no_time() }, no_time(), hours(1))
             }
-            Self::Compression => {
-                (IntervalMonthDayNano { nanoseconds: half_us * 1000, ..no_time() }, no_time(), hours(1))
-            }
+            Self::Compression => (
+                IntervalMonthDayNano { nanoseconds: half_us.min(12 * US_PER_HOUR) * 1000, ..no_time() },
+                no_time(),
+                hours(1),
+            ),
         };
         Schedule {
             interval,
@@ -156,6 +161,10 @@ pub(super) async fn add_reorder(mut call: Call) -> Answer {
     let (Some(relation), Some(index)) = (call.text()?, call.text()?) else { return Ok(ScalarValue::Int32(None)) };
     let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
     let (table, _) = call.hypertable(&relation)?;
+    if table.constraints.iter().all(|other| other.name != index) {
+        return Err(SqlError::new("22023", "invalid reorder index")
+            .with_hint(format!("Name an index of hypertable \"{}\".", table.name)));
+    }
     let schedule = Schedule { initial_start, time_zone, ..Policy::Reorder.schedule(&table) };
     let task = Task::try_new(Policy::Reorder, table, &json!({ "index_name": index }), &call.catalog)?;
     call.environment.tell("NOTICE", "a reorder policy has nothing to do: segments are always sorted".to_owned(), None);
@@ -193,25 +202,36 @@ pub(super) async fn create(
     schedule: Schedule,
     is_scheduled: bool,
 ) -> Result<JobId, SqlError> {
+    let job = Job { is_scheduled, ..new_job(call, policy, table, config, schedule).await? };
+    let id = job.id;
+    call.catalog.change(Command::CreateJob(Box::new(job))).await.map(|()| id)
+}
+
+/// A scheduled job that has an id, but is not in the catalog yet.
+pub(super) async fn new_job(
+    call: &Call,
+    policy: Policy,
+    table: &Table,
+    config: String,
+    schedule: Schedule,
+) -> Result<Job, SqlError> {
     let Reply::Job(id) = call.catalog.change_now(Command::AllocateJob).await? else {
         return Err(SqlError::new("XX000", "the catalog gave no id to a job"));
     };
     let next_start = schedule.initial_start.unwrap_or(TimeUs(call.environment.statement_us));
-    let job = Job {
+    Ok(Job {
         id,
         procedure: policy.procedure().to_owned(),
         table: table.id,
         config,
         schedule,
-        is_scheduled,
+        is_scheduled: true,
         history: JobHistory { next_start: Some(next_start), ..JobHistory::default() },
         action: None,
-    };
-    call.catalog.change(Command::CreateJob(Box::new(job))).await?;
-    Ok(id)
+    })
 }
 
-fn is_integer(table: &Table) -> bool {
+pub(super) fn is_integer(table: &Table) -> bool {
     time_column(table).is_ok_and(|time| time.sql_type.arrow().is_integer())
 }
 
@@ -308,15 +328,20 @@ impl Task {
             return Err(SqlError::new("22023", "config must be a JSON object"));
         };
         let key = id_key(policy.procedure());
-        let id = config.remove(key).and_then(|id| id.as_u64()).ok_or_else(|| missing(key))?;
-        let is_it = |table: &Arc<Table>| table.hypertable().is_some_and(|hypertable| u64::from(hypertable.id) == id);
-        let unknown = || SqlError::new("22023", format!("configuration hypertable id {id} not found"));
-        let table = catalog.tables().into_iter().find(is_it).ok_or_else(unknown)?;
+        let table = match config.remove(key).ok_or_else(|| missing(key))? {
+            // A dump names the hypertable, which gets another id in the restore.
+            Value::String(name) => catalog.hypertable(&name)?,
+            id => {
+                let is_it = |table: &Arc<Table>| table.hypertable().is_some_and(|hypertable| id == hypertable.id);
+                let unknown = || SqlError::new("22023", format!("configuration hypertable id {id} not found"));
+                catalog.tables().into_iter().find(is_it).ok_or_else(unknown)?
+            }
+        };
         catalog.check_table_owner(&table)?;
         Self::try_new(policy, table, &Value::Object(config), catalog)
     }
 
-    fn try_new(
+    pub(super) fn try_new(
         policy: Policy,
         table: Arc<Table>,
         config: &Value,

@@ -81,6 +81,39 @@ pub(in crate::exec) fn job_errors() -> JobView {
     })
 }
 
+/// Columns of `timescaledb_experimental.policies`.
+pub(in crate::exec) fn policy_columns() -> Vec<(&'static str, SqlType)> {
+    vec![
+        ("relation_name", SqlType::Text),
+        ("relation_schema", SqlType::Text),
+        ("schedule_interval", SqlType::Interval),
+        ("proc_schema", SqlType::Text),
+        ("proc_name", SqlType::Text),
+        ("config", SqlType::Jsonb),
+        ("hypertable_schema", SqlType::Text),
+        ("hypertable_name", SqlType::Text),
+    ]
+}
+
+/// The policies of continuous aggregates.
+pub(in crate::exec) fn policy_rows(catalog: &StatementCatalog) -> Vec<Row> {
+    let row = |job: std::sync::Arc<Job>| {
+        let (view, procedure) = (catalog.aggregate_in(job.table)?.object, procedure_of(&job));
+        let [schema, name] = hypertable(&job, catalog);
+        Some(vec![
+            text(&view.name),
+            text(&view.namespace),
+            ScalarValue::IntervalMonthDayNano(Some(job.schedule.interval)),
+            ScalarValue::Utf8(procedure.schema),
+            text(procedure.name),
+            config_value(&job, catalog),
+            schema,
+            name,
+        ])
+    };
+    catalog.jobs().into_iter().filter_map(row).collect()
+}
+
 fn id(job: &Job) -> ScalarValue {
     ScalarValue::Int32(i32::try_from(job.id.0).ok())
 }

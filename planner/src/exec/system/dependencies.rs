@@ -10,6 +10,7 @@ use meridian_proto::object::ObjectKind;
 use super::catalogs::{PG_CLASS, default_oid};
 use super::code::{PG_PROC, PG_TRIGGER};
 use super::objects::StatementObjects;
+use super::policy_rules::{self, Rule};
 use super::relations::of_statement;
 use super::values::Named;
 use crate::catalog_types::CatalogType;
@@ -28,7 +29,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
     match relation {
         "pg_rewrite" => {
             let views = catalog.objects().into_iter().filter(|object| matches!(object.kind, ObjectKind::View(_)));
-            views.map(|view| rule(view.oid)).collect()
+            views.map(|view| rule(view.oid)).chain(policy_rules::all(catalog).iter().map(policy_rule)).collect()
         }
         "pg_depend" => {
             let objects = StatementObjects::new(catalog.clone());
@@ -38,6 +39,7 @@ pub(super) fn rows(catalog: &StatementCatalog, relation: &str) -> Vec<Named> {
                 of_routines(&objects),
                 of_constraints(catalog),
                 of_triggers(catalog),
+                of_policies(catalog),
             ]
             .concat()
         }
@@ -54,6 +56,32 @@ fn rule(view: u32) -> Named {
         ("ev_enabled", "O".into()),
         ("is_instead", true.into()),
     ]
+}
+
+fn policy_rule(rule: &Rule) -> Named {
+    vec![
+        ("oid", rule.oid.into()),
+        ("rulename", rule.job.as_ref().map_or("integer_now", |job| job.procedure.as_str()).into()),
+        ("ev_class", rule.table.id.0.into()),
+        ("ev_type", "3".into()),
+        ("ev_enabled", "O".into()),
+        ("is_instead", false.into()),
+    ]
+}
+
+/// A policy is restored after the rows of its tables, and after the function that tells their time.
+fn of_policies(catalog: &StatementCatalog) -> Vec<Named> {
+    let mut rows = Vec::new();
+    for Rule { oid, table, job } in policy_rules::all(catalog) {
+        let raw = catalog.raw_table(&table);
+        rows.extend(
+            BTreeSet::from([table.id.0, raw.id.0]).into_iter().map(|table| dependency(PG_REWRITE, oid, table, "a")),
+        );
+        if job.is_some() && catalog.integer_now_of(&raw).is_some() {
+            rows.push(between((PG_REWRITE, oid), (PG_REWRITE, raw.id.0), "n"));
+        }
+    }
+    rows
 }
 
 fn of_views(objects: &StatementObjects) -> Vec<Named> {

@@ -97,7 +97,9 @@ static FUNCTIONS: &[Function] = &[
     }),
     absent("pg_get_partkeydef", &[Number]),
     absent("pg_get_partition_constraintdef", &[Number]),
-    absent("pg_get_ruledef", &[Number, Flag]),
+    strict("pg_get_ruledef", &[Number, Flag], 1, GivesText, |context, arguments| {
+        Ok(super::policy_rules::definition(&context.objects.catalog, arguments.oid(0))?.into())
+    }),
     strict("pg_get_serial_sequence", &[Text, Text], 2, GivesText, |context, arguments| {
         let table = object(context, arguments, 0, CatalogType::Regclass)?;
         let column = arguments.text(1).unwrap_or_default();

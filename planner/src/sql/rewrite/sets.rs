@@ -11,8 +11,9 @@ use datafusion::sql::sqlparser::ast::{
 use super::{call, hidden};
 use crate::error::SqlError;
 use crate::sql::calls::function_name;
+use crate::sql::hypertable::argument_expr;
 use crate::sql::syntax::parse_query_text;
-use crate::sql::walk::WalkMut;
+use crate::sql::walk::{WalkMut, visit_expressions};
 
 /// A column of a set-returning function.
 struct Column {
@@ -41,6 +42,9 @@ const SETS: &[(&str, &[Column])] = &[
     ("regexp_split_to_table", &[texts(None, "regexp_split_to_array")]),
     ("regexp_matches", &[texts(None, "regexp_all_matches")]),
     ("generate_subscripts", &[texts(None, "array_subscripts")]),
+    ("show_chunks", &[texts(None, "show_chunks")]),
+    ("drop_chunks", &[texts(None, "drop_chunks")]),
+    ("show_policies", &[jsonbs(None, "show_policies")]),
 ];
 
 fn columns_of(name: &str) -> Option<&'static [Column]> {
@@ -49,6 +53,19 @@ fn columns_of(name: &str) -> Option<&'static [Column]> {
         known == name || name.strip_prefix("json_").is_some_and(|rest| known.strip_prefix("jsonb_") == Some(rest))
     };
     SETS.iter().find(|(known, _)| is_it(known)).map(|(_, columns)| *columns)
+}
+
+/// Whether a call of a function about chunks is planned as a table, which takes only constants.
+pub(super) fn is_table(function: &str, arguments: &[FunctionArg]) -> bool {
+    let find_computed = |expr: &Expr| match expr {
+        Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Subquery(_) => ControlFlow::Break(()),
+        _ => ControlFlow::Continue(()),
+    };
+    let is_constant = |expr: &Expr| visit_expressions(expr, find_computed).is_continue();
+    match function {
+        "show_chunks" | "drop_chunks" => arguments.iter().filter_map(argument_expr).all(is_constant),
+        _ => columns_of(function).is_none(),
+    }
 }
 
 /// The values of a column, one for each row.
@@ -76,6 +93,12 @@ fn plain(arguments: &[FunctionArg]) -> Option<Vec<Expr>> {
 /// Rewrites a call in FROM as a subquery.
 pub(super) fn in_from(table: &mut TableFactor) -> Result<(), SqlError> {
     let Some((function, items, alias)) = parts_of(table) else { return Ok(()) };
+    // In FROM the call might also run for rows that WHERE rejects, and a drop cannot be taken back.
+    if function == "drop_chunks" {
+        return Err(
+            SqlError::unsupported("drop_chunks in FROM takes only constants").with_hint("Call it in the SELECT list.")
+        );
+    }
     let query = parse_query_text("SELECT 1")?;
     let mut query = (*query).clone();
     if let SetExpr::Select(select) = query.body.as_mut() {
@@ -108,7 +131,7 @@ fn parts_of(table: &TableFactor) -> Option<(String, Vec<SelectItem>, Option<Tabl
         _ => return None,
     };
     let function = function_name(name)?;
-    let columns = columns_of(&function)?;
+    let columns = columns_of(&function).filter(|_| !is_table(&function, args))?;
     let arguments = plain(args)?;
     let item = |column: &Column| {
         let as_table = || alias.as_ref().map_or_else(|| Ident::with_quote('"', &function), |alias| alias.name.clone());

@@ -31,3 +31,9 @@ CREATE TRIGGER doubling BEFORE INSERT OR UPDATE OF value ON readings FOR EACH RO
 GRANT EXECUTE ON PROCEDURE app.count_up TO reader;
 CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS
     SELECT time_bucket('1 day', time) AS day, site, max(value) FROM public.readings readings GROUP BY 1, 2;
+SELECT add_retention_policy('readings', INTERVAL '100 years', initial_start => '2100-01-01Z', timezone => 'Asia/Tokyo');
+SELECT add_continuous_aggregate_policy('daily', INTERVAL '3 days', NULL, INTERVAL '1 hour');
+SELECT alter_job(1001, scheduled => false, max_retries => 3);
+CREATE FUNCTION app.tick() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT 1::bigint';
+SELECT set_integer_now_func('app."It''s"', 'app.tick');
+SELECT add_retention_policy('app."It''s"', 500);

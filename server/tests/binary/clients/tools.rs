@@ -50,6 +50,9 @@ async fn a_dump_is_read_back() {
     for query in ["TABLE readings ORDER BY 1", "TABLE app.sites ORDER BY 1", "TABLE app.parts", "TABLE big"] {
         assert_eq!(old.rows(query).await, new.rows(query).await, "{query}");
     }
+    let jobs = "SELECT hypertable_name, proc_name, config - 'hypertable_id' - 'mat_hypertable_id', schedule_interval, \
+                scheduled, fixed_schedule, initial_start, max_retries FROM timescaledb_information.jobs ORDER BY 1";
+    assert_eq!(old.rows(jobs).await, new.rows(jobs).await);
     assert_eq!(new.rows("SELECT max FROM daily ORDER BY day").await, ["2.50", "-"]);
     assert_eq!(new.one("INSERT INTO app.sites (name) VALUES ('new') RETURNING id > 2").await, "t");
     // Lines with a backslash hold a random key.

@@ -75,4 +75,6 @@ SELECT job_id, job_status, next_start, total_runs FROM timescaledb_information.j
 --> 1005|Scheduled|2100-01-01 00:00:00+00|0
 SELECT count(*) FROM timescaledb_information.job_errors;
 --> 0
+SELECT next_start FROM alter_job(1005, next_start => 'infinity');
+--> infinity
 SELECT delete_job(1005);

@@ -1,0 +1,62 @@
+//! `show_chunks` and `drop_chunks` with arguments that are computed for each row. Each call returns an array of names,
+//! which the query unnests.
+
+use std::sync::Arc;
+
+use datafusion::scalar::ScalarValue;
+use meridian_client::cluster::split::date_time;
+use meridian_proto::{SqlType, TimeUs};
+
+use super::ages::Age;
+use super::{Answer, Call};
+use crate::error::SqlError;
+use crate::exec::continuous::time_column;
+use crate::exec::virtual_table::texts;
+use crate::sql::functions::convert::constant;
+use crate::sql::set_function::{SetCall, SetFunction};
+
+pub(super) async fn list(function: SetFunction, mut call: Call) -> Answer {
+    let mut set = SetCall::new(function, Arc::clone(&call.environment));
+    set.relation = call.text()?;
+    if let Some(relation) = &set.relation {
+        let table = call.catalog.hypertable(relation)?;
+        let time = &time_column(&table)?.sql_type;
+        let of_rows = (call.bound(time)?, call.bound(time)?);
+        set.is_verbose = function == SetFunction::DropChunks && call.flag()? == Some(true);
+        set.set_bounds(of_rows, (call.bound(&SqlType::Timestamptz)?, call.bound(&SqlType::Timestamptz)?))?;
+    }
+    Ok(texts(call.catalog.chunk_names(&set).await?.iter().flatten().map(ToString::to_string)))
+}
+
+impl Call {
+    /// The next argument in units of a time column. An interval is subtracted from the current time.
+    fn bound(&mut self, time: &SqlType) -> Result<Option<TimeUs>, SqlError> {
+        let value = match self.any() {
+            value if value.is_null() => return Ok(None),
+            ScalarValue::Utf8(Some(text)) => constant(&text, time, &self.environment.format)?,
+            value => value,
+        };
+        let of_local = |local: TimeUs| match time {
+            SqlType::Timestamptz if local.is_finite() => TimeUs(self.environment.format.time_zone.to_utc_us(local.0)),
+            _ => local,
+        };
+        Ok(match (&value, time.arrow().is_integer()) {
+            (ScalarValue::Int16(number), true) => number.map(i64::from).map(TimeUs),
+            (ScalarValue::Int32(number), true) => number.map(i64::from).map(TimeUs),
+            (ScalarValue::Int64(number), true) => number.map(TimeUs),
+            (ScalarValue::IntervalMonthDayNano(Some(age)), false) => {
+                Some(Age::Interval(*age, time.clone()).time(&self.catalog, &self.environment)?)
+            }
+            (ScalarValue::Date32(days), false) => days.map(date_time).map(of_local),
+            (ScalarValue::TimestampMicrosecond(us, None), false) if *time != SqlType::Date => {
+                us.map(TimeUs).map(of_local)
+            }
+            (ScalarValue::TimestampMicrosecond(us, _), _) if *time == SqlType::Timestamptz => us.map(TimeUs),
+            _ => {
+                let given = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
+                return Err(SqlError::new("22023", format!("invalid time argument type \"{given}\""))
+                    .with_hint(format!("Try casting the argument to \"{time}\".")));
+            }
+        })
+    }
+}
