@@ -36,6 +36,12 @@ pub(super) fn rows_of(catalog: &StatementCatalog, call: SetCall) -> Result<Arc<d
     Ok(VirtualTable::provider(schema, move |_| read(catalog.clone(), Arc::clone(&call)).boxed()))
 }
 
+impl StatementCatalog {
+    pub(super) async fn rows_of_call(self, call: SetCall) -> Result<Vec<Row>, SqlError> {
+        read(self, Arc::new(call)).await
+    }
+}
+
 async fn read(catalog: StatementCatalog, call: Arc<SetCall>) -> Result<Vec<Row>, SqlError> {
     match call.function {
         SetFunction::ShowChunks => return show_chunks(&catalog, &call),
@@ -125,11 +131,6 @@ async fn drop_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<R
 }
 
 impl StatementCatalog {
-    /// Runs `show_chunks` or `drop_chunks`.
-    pub(super) async fn chunk_names(&self, call: &SetCall) -> Result<Vec<Row>, SqlError> {
-        if call.function == SetFunction::DropChunks { drop_chunks(self, call).await } else { show_chunks(self, call) }
-    }
-
     /// Drops chunks by one entry of the catalog (R14). Answers those that were still there.
     pub(crate) async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
         if chunks.is_empty() {

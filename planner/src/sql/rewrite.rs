@@ -494,7 +494,7 @@ fn rewrite_call(function: &mut Function, callable: &Callable) -> Result<(), SqlE
     let name = &function.name;
     match callable.shape {
         Shape::Scalar | Shape::Record => list.args = callable.arguments(&list.args)?,
-        Shape::SetOfScalars if !sets::is_table(callable.name, &list.args) => {
+        Shape::SetOfScalars if callable.name == "drop_chunks" || !sets::is_table(callable.name, &list.args) => {
             list.args = callable.arguments(&list.args)?
         }
         Shape::Procedure => {
@@ -528,7 +528,7 @@ fn rewrite_table_function(table: &mut TableFactor) -> Result<(), SqlError> {
 
 /// Rewrites `SELECT compress_chunk(show_chunks('t'))`: the call of `show_chunks` moves to FROM.
 fn lift_chunks(select: &mut Select) -> Result<(), SqlError> {
-    let mut lift = Lift::default();
+    let mut lift = Lift { calls: Vec::new(), is_by_row: !select.from.is_empty() || select.selection.is_some() };
     for item in &mut select.projection {
         if let ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. } = item {
             // The visitor never breaks off.
@@ -556,8 +556,9 @@ fn lift_chunks(select: &mut Select) -> Result<(), SqlError> {
 }
 
 /// Removes calls of `show_chunks` from expressions, and collects them.
-#[derive(Default)]
 struct Lift {
+    /// Whether the query may have no row, and then must drop no chunks.
+    is_by_row: bool,
     calls: Vec<String>,
 }
 
@@ -567,6 +568,7 @@ impl VisitorMut for Lift {
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
         let Expr::Function(function) = expr else { return ControlFlow::Continue(()) };
         let callable = function_name(&function.name).and_then(|name| Callable::find(&name));
+        let callable = callable.filter(|of| !self.is_by_row || of.name != "drop_chunks");
         let FunctionArguments::List(list) = &function.args else { return ControlFlow::Continue(()) };
         if callable.is_some_and(|of| of.shape == Shape::SetOfScalars && sets::is_table(of.name, &list.args)) {
             self.calls.push(function.to_string());

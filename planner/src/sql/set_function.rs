@@ -114,6 +114,16 @@ impl SetFunction {
         Self::ALL.into_iter().find(|function| function.name() == name)
     }
 
+    pub(crate) fn tells_sizes(self) -> bool {
+        matches!(
+            self,
+            Self::ChunkCompressionStats
+                | Self::HypertableCompressionStats
+                | Self::HypertableDetailedSize
+                | Self::ChunksDetailedSize
+        )
+    }
+
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::ShowChunks => "show_chunks",

@@ -1,4 +1,4 @@
-//! `show_chunks` and `drop_chunks` with arguments that are computed for each row. Each call returns an array of names,
+//! The functions about chunks, with arguments that are computed for each row. Each call returns its rows as an array,
 //! which the query unnests.
 
 use std::sync::Arc;
@@ -12,9 +12,11 @@ use super::{Answer, Call};
 use crate::error::SqlError;
 use crate::exec::continuous::time_column;
 use crate::exec::virtual_table::texts;
+use crate::sql::calls::no_such_function;
 use crate::sql::functions::convert::constant;
 use crate::sql::set_function::{SetCall, SetFunction};
 
+/// `show_chunks` and `drop_chunks`
 pub(super) async fn list(function: SetFunction, mut call: Call) -> Answer {
     let mut set = SetCall::new(function, Arc::clone(&call.environment));
     set.relation = call.text()?;
@@ -25,7 +27,16 @@ pub(super) async fn list(function: SetFunction, mut call: Call) -> Answer {
         set.is_verbose = function == SetFunction::DropChunks && call.flag()? == Some(true);
         set.set_bounds(of_rows, (call.bound(&SqlType::Timestamptz)?, call.bound(&SqlType::Timestamptz)?))?;
     }
-    Ok(texts(call.catalog.chunk_names(&set).await?.iter().flatten().map(ToString::to_string)))
+    Ok(texts(call.catalog.rows_of_call(set).await?.iter().flatten().map(ToString::to_string)))
+}
+
+/// The functions about sizes. A row is a JSON array of texts.
+pub(super) async fn sizes(mut call: Call) -> Answer {
+    let function = SetFunction::find(call.name).ok_or_else(|| no_such_function(call.name, "regclass"))?;
+    let set = SetCall { relation: call.text()?, ..SetCall::new(function, Arc::clone(&call.environment)) };
+    let field = |value: &ScalarValue| (!value.is_null()).then(|| value.to_string());
+    let rows = call.catalog.rows_of_call(set).await?;
+    Ok(texts(rows.iter().map(|row| row.iter().map(field).collect::<serde_json::Value>().to_string())))
 }
 
 impl Call {

@@ -4,14 +4,15 @@
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Select, SelectItem, SetExpr, TableAlias,
-    TableFactor, VisitorMut,
+    BinaryOperator, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArguments, Ident, Select,
+    SelectItem, SetExpr, TableAlias, TableFactor, VisitorMut,
 };
 
-use super::{call, hidden};
+use super::{call, cast, hidden, number};
 use crate::error::SqlError;
 use crate::sql::calls::function_name;
 use crate::sql::hypertable::argument_expr;
+use crate::sql::set_function::SetFunction;
 use crate::sql::syntax::parse_query_text;
 use crate::sql::walk::{WalkMut, visit_expressions};
 
@@ -62,8 +63,10 @@ pub(super) fn is_table(function: &str, arguments: &[FunctionArg]) -> bool {
         _ => ControlFlow::Continue(()),
     };
     let is_constant = |expr: &Expr| visit_expressions(expr, find_computed).is_continue();
-    match function {
-        "show_chunks" | "drop_chunks" => arguments.iter().filter_map(argument_expr).all(is_constant),
+    match SetFunction::find(function) {
+        Some(of) if of.tells_sizes() || columns_of(function).is_some() => {
+            arguments.iter().filter_map(argument_expr).all(is_constant)
+        }
         _ => columns_of(function).is_none(),
     }
 }
@@ -131,7 +134,13 @@ fn parts_of(table: &TableFactor) -> Option<(String, Vec<SelectItem>, Option<Tabl
         _ => return None,
     };
     let function = function_name(name)?;
-    let columns = columns_of(&function).filter(|_| !is_table(&function, args))?;
+    if is_table(&function, args) {
+        return None;
+    }
+    if let Some(sizes) = SetFunction::find(&function).filter(|of| of.tells_sizes() && !with_ordinality) {
+        return Some((function, size_columns(sizes, plain(args)?), alias.clone()));
+    }
+    let columns = columns_of(&function)?;
     let arguments = plain(args)?;
     let item = |column: &Column| {
         let as_table = || alias.as_ref().map_or_else(|| Ident::with_quote('"', &function), |alias| alias.name.clone());
@@ -143,6 +152,19 @@ fn parts_of(table: &TableFactor) -> Option<(String, Vec<SelectItem>, Option<Tabl
         items.push(ordinality(call(&hidden(columns[0].list), arguments.clone())));
     }
     Some((function, items, alias.clone()))
+}
+
+/// The columns of a function about sizes, which returns each row as a JSON array.
+fn size_columns(function: SetFunction, arguments: Vec<Expr>) -> Vec<SelectItem> {
+    let row = unnested(&jsonbs(None, function.name()), arguments);
+    let mut items = Vec::new();
+    for (field, place) in function.schema().fields().iter().zip(0..) {
+        let (left, right) = (Box::new(row.clone()), Box::new(number(place)));
+        let text = Expr::BinaryOp { left, op: BinaryOperator::LongArrow, right };
+        let expr = if field.data_type().is_integer() { cast(text, DataType::BigInt(None)) } else { text };
+        items.push(SelectItem::ExprWithAlias { expr, alias: Ident::new(field.name()) });
+    }
+    items
 }
 
 /// The column of WITH ORDINALITY, which numbers the rows.
