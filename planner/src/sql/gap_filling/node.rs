@@ -74,7 +74,7 @@ impl UserDefinedLogicalNodeCore for GapFill {
     }
 
     fn fmt_for_explain(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "GapFill: {:?}", self.filling)
+        f.write_str("gap filling")
     }
 
     fn with_exprs_and_inputs(&self, _exprs: Vec<Expr>, inputs: Vec<LogicalPlan>) -> Result<Self> {

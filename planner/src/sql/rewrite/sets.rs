@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::{call, cast, hidden, number};
 use crate::error::SqlError;
-use crate::sql::calls::function_name;
+use crate::sql::calls::{Callable, Shape, function_name};
 use crate::sql::hypertable::argument_expr;
 use crate::sql::set_function::SetFunction;
 use crate::sql::syntax::parse_query_text;
@@ -58,17 +58,19 @@ fn columns_of(name: &str) -> Option<&'static [Column]> {
 
 /// Whether a call of a function about chunks is planned as a table, which takes only constants.
 pub(super) fn is_table(function: &str, arguments: &[FunctionArg]) -> bool {
+    match SetFunction::find(function) {
+        Some(of) if of.tells_sizes() || columns_of(function).is_some() => are_constant(arguments),
+        _ => columns_of(function).is_none(),
+    }
+}
+
+fn are_constant(arguments: &[FunctionArg]) -> bool {
     let find_computed = |expr: &Expr| match expr {
         Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Subquery(_) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),
     };
     let is_constant = |expr: &Expr| visit_expressions(expr, find_computed).is_continue();
-    match SetFunction::find(function) {
-        Some(of) if of.tells_sizes() || columns_of(function).is_some() => {
-            arguments.iter().filter_map(argument_expr).all(is_constant)
-        }
-        _ => columns_of(function).is_none(),
-    }
+    arguments.iter().filter_map(argument_expr).all(is_constant)
 }
 
 /// The values of a column, one for each row.
@@ -134,6 +136,14 @@ fn parts_of(table: &TableFactor) -> Option<(String, Vec<SelectItem>, Option<Tabl
         _ => return None,
     };
     let function = function_name(name)?;
+    // A function such as `add_job` returns one row. It is asynchronous, so the planner cannot compute that row.
+    if let Some(scalar) =
+        Callable::find(&function).filter(|of| of.shape == Shape::Scalar && !with_ordinality && are_constant(args))
+    {
+        let expr = call(scalar.name, plain(&scalar.arguments(args).ok()?)?);
+        let column = alias.as_ref().map_or_else(|| Ident::new(scalar.name), |alias| alias.name.clone());
+        return Some((function, vec![SelectItem::ExprWithAlias { expr, alias: column }], alias.clone()));
+    }
     if is_table(&function, args) {
         return None;
     }

@@ -19,6 +19,8 @@ SELECT time_bucket_gapfill(10, time, 0, 50),
         (SELECT (time, v) FROM g n WHERE n.host = g.host AND n.time >= 50 ORDER BY time LIMIT 1))
     FROM g WHERE host = 'a' AND time BETWEEN 0 AND 49 GROUP BY 1, host ORDER BY 1;
 --> 0|0|1; 10|2|2; 20|2|4; 30|6|6; 40|6|7
+SELECT time_bucket_gapfill(10, time, 40, 60), round(locf(avg(time), 1.5), 1) FROM g WHERE time > 40 GROUP BY 1 ORDER BY 1;
+--> 40|1.5; 50|50.0
 SELECT time_bucket_gapfill(10, time) FROM g GROUP BY 1;
 --> error 22023
 

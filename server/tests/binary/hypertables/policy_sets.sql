@@ -27,7 +27,7 @@ SELECT timescaledb_experimental.remove_policies('days', true, 'policy_compressio
 SELECT relation_name, proc_name, shown->>'drop_after'
     FROM timescaledb_experimental.policies, timescaledb_experimental.show_policies(relation_name) shown;
 --> days|policy_retention|9 days
-SELECT timescaledb_experimental.remove_all_policies('days');
+SELECT * FROM timescaledb_experimental.remove_all_policies('days');
 --> t
 SELECT count(*) FROM timescaledb_experimental.show_policies('days');
 --> 0
