@@ -38,7 +38,7 @@ use super::aliases::set_apart;
 use super::awaited_sorts::project_awaited_keys;
 use super::calls::Callable;
 use super::code::calls::{Binding, Bound, CallName, Place, calls_any};
-use super::code::effects::keep_calls;
+use super::code::effects::{Effects, obey_conditions};
 use super::comparisons::Comparisons;
 use super::decorrelate::Decorrelate;
 use super::dependencies::IndependentRelations;
@@ -469,7 +469,13 @@ impl<'a> Planning<'a> {
     }
 
     pub(crate) fn optimize(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
-        let plan = keep_calls(plan, &self.bound.volatile())?;
+        match Effects::of(&plan, self.bound.volatile())? {
+            Some(effects) => Ok(obey_conditions(self.optimized(effects.protect(plan)?)?)?),
+            None => self.optimized(plan),
+        }
+    }
+
+    fn optimized(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
         let plan = self.base.optimizer().optimize(plan, self.base, |_, _| {})?;
         Ok(guard_plan(project_awaited_keys(with_null_keys(plan, self.base)?)?)?)
     }
