@@ -22,7 +22,8 @@ const TIMESCALE_RELATIONS: [(&str, &str); 7] = [
 const AGGREGATES: &str = "
     SELECT a.rel::text, view_schema, view_name, quote_ident(column_name), coalesce(compression_enabled, false),
            (SELECT string_agg(quote_ident(attname), ', ' ORDER BY attnum) FROM pg_attribute WHERE attrelid = a.rel)
-    FROM aggregates a LEFT JOIN dimensions d ON d.rel = store AND dimension_number = 1 ORDER BY a.rel::oid";
+    FROM aggregates a LEFT JOIN dimensions d ON d.rel = store AND dimension_number = 1 AND NOT has_summaries
+    ORDER BY a.rel::oid";
 const UNFIT_HYPERTABLES: &str = "
     SELECT rel::text, column_name FROM new_hypertables
     WHERE rel IN (SELECT rel FROM hypertables) OR (rel, column_name) NOT IN (SELECT rel, attname::text FROM columns)";
@@ -77,6 +78,7 @@ pub struct Aggregate {
     pub name: String,
     /// The condition for its row in `timescaledb_information.continuous_aggregates`.
     pub listed: String,
+    /// `None` if the stored buckets cannot be copied.
     pub bucket_column: Option<String>,
     pub is_compressed: bool,
     pub columns: String,

@@ -74,6 +74,8 @@ async fn hypertables_come_with_their_settings_aggregates_and_policies() {
     source.run(include_str!("import/timescaledb.sql")).await;
     let output = import(&postgres, &url(node.sql_port(), "meridian"), "");
     check(&output, 0, &["conditions | 2 | 4 | 4", "ticks | 2 | 2 | 2", "a paused policy is not copied"]);
+    check(&output, 0, &["spread stores summaries"]);
+    assert_eq!(target.rows("SELECT average(stats_agg) FROM spread ORDER BY day").await, ["1.5", "6"]);
     let queries = [
         "SELECT * FROM conditions ORDER BY 1",
         "SELECT * FROM daily ORDER BY 1, 2",

@@ -41,6 +41,10 @@ dimensions AS (
 ),
 aggregates AS (
     SELECT rel, a.*,
+           -- The toolkit's summaries have other bytes in Meridian.
+           EXISTS (SELECT FROM pg_attribute JOIN pg_type t ON t.oid = atttypid
+                   WHERE attrelid = rel AND typname ~ '^(uddsketch|hyperloglog|candlestick|timevector)|summary(1d)?$'
+                     AND t.oid IN (TABLE of_extensions)) AS has_summaries,
            to_regclass(format('%I.%I', materialization_hypertable_schema, materialization_hypertable_name)) AS store
     FROM given, jsonb_to_recordset(input->'continuous_aggregates') a (
         view_schema text, view_name text, view_definition text, materialized_only boolean, compression_enabled boolean,

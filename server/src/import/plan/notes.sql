@@ -20,5 +20,8 @@ FROM relations JOIN pg_trigger ON tgrelid = rel WHERE NOT tgisinternal AND tgena
 UNION ALL
 SELECT format('aggregate or window function %s is not copied', oid::regprocedure) FROM routines WHERE prokind IN ('a', 'w')
 UNION ALL
+SELECT format('%s stores summaries of the toolkit, so its buckets without raw rows are not copied', rel)
+FROM aggregates WHERE has_summaries
+UNION ALL
 SELECT format('extension %I is not copied', extname) FROM pg_extension WHERE extname !~ '^(plpgsql$|timescaledb)'
 ORDER BY 1

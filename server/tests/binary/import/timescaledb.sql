@@ -64,6 +64,19 @@ CREATE TABLE continuous_aggregates (
 INSERT INTO continuous_aggregates VALUES ('public', 'daily', true, true, '_timescaledb_internal',
     '_materialized_hypertable_3', pg_get_viewdef('_timescaledb_internal._direct_view_3'::regclass));
 
+-- An aggregate with summaries of the toolkit, whose texts mean nothing to Meridian.
+CREATE DOMAIN public.statssummary1d AS text;
+CREATE FUNCTION public.stats_step(statssummary1d, int) RETURNS statssummary1d RETURN '(version:1)';
+CREATE AGGREGATE public.stats_agg(int) (sfunc = stats_step, stype = statssummary1d);
+ALTER EXTENSION plpgsql ADD DOMAIN statssummary1d;
+ALTER EXTENSION plpgsql ADD FUNCTION stats_step;
+ALTER EXTENSION plpgsql ADD AGGREGATE stats_agg(int);
+CREATE VIEW public.spread AS SELECT time_bucket('1 day', time) AS day, stats_agg(temperature) FROM conditions GROUP BY 1;
+CREATE TABLE _timescaledb_internal._materialized_hypertable_4 AS TABLE spread;
+INSERT INTO dimensions VALUES ('_timescaledb_internal', '_materialized_hypertable_4', 1, 'day', 'timestamptz');
+INSERT INTO continuous_aggregates VALUES ('public', 'spread', true, false, '_timescaledb_internal',
+    '_materialized_hypertable_4', pg_get_viewdef('spread'::regclass));
+
 CREATE TABLE jobs (
     job_id int, proc_name name, hypertable_schema name, hypertable_name name, config jsonb,
     proc_schema name DEFAULT '_timescaledb_functions', schedule_interval interval DEFAULT '2 hours',
