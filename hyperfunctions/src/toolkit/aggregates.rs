@@ -21,6 +21,8 @@ use super::summary::Summary;
 use crate::aggregate::deviations::Moments;
 use crate::failures::{no_such_function, refusal};
 use crate::form::Kind::{self, Any, BigInt, Bytes, Double, Text, Timestamptz};
+use crate::number::arithmetic::doubles;
+use crate::number::numerics::UNLIMITED;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Maker {
@@ -34,7 +36,7 @@ enum Maker {
     Rollup,
 }
 
-const AGGREGATES: [(&str, Maker, &[Kind]); 10] = [
+const AGGREGATES: [(&str, Maker, &[Kind]); 11] = [
     ("counter_agg", Maker::Counter, &[Timestamptz, Double]),
     ("time_weight", Maker::TimeWeight, &[Text, Timestamptz, Double]),
     ("lttb", Maker::Lttb, &[Timestamptz, Double, BigInt]),
@@ -45,6 +47,7 @@ const AGGREGATES: [(&str, Maker, &[Kind]); 10] = [
     ("approx_count_distinct", Maker::Distinct, &[Any]),
     ("hyperloglog", Maker::Distinct, &[BigInt, Any]),
     ("rollup", Maker::Rollup, &[Bytes]),
+    ("rolling", Maker::Rollup, &[Bytes]),
 ];
 
 pub(crate) fn aggregates() -> Vec<Arc<AggregateUDF>> {
@@ -73,7 +76,12 @@ impl AggregateUDFImpl for Summarize {
     }
 
     fn coerce_types(&self, types: &[DataType]) -> Result<Vec<DataType>> {
-        let fitted: Option<Vec<_>> = self.takes.iter().zip(types).map(|(kind, given)| kind.fit(given, true)).collect();
+        // Arrow cannot cast numerics without limits, so the accumulator converts them.
+        let fit = |(kind, given): (&Kind, &DataType)| match (kind, given) {
+            (Double, &UNLIMITED) => Some(UNLIMITED),
+            _ => kind.fit(given, true),
+        };
+        let fitted: Option<Vec<_>> = self.takes.iter().zip(types).map(fit).collect();
         fitted.filter(|_| types.len() == self.takes.len()).ok_or_else(|| no_such_function(self.name, types))
     }
 
@@ -158,7 +166,12 @@ impl Accumulator for Parts {
 impl Maker {
     /// The summary of some rows; `None` if they have only NULLs. Parameters are taken from the first row.
     fn summarize(self, columns: &[ArrayRef]) -> Result<Option<Summary>> {
-        Ok(match (self, columns) {
+        let converted = |column: &ArrayRef| match column.data_type() {
+            &UNLIMITED if self != Self::Distinct => doubles(column),
+            _ => Ok(Arc::clone(column)),
+        };
+        let columns = columns.iter().map(converted).collect::<Result<Vec<_>>>()?;
+        Ok(match (self, columns.as_slice()) {
             (Self::Counter, [times, values]) => gathered(times, values, Points::default()),
             (Self::TimeWeight, [method, times, values]) => gathered(
                 times,

@@ -19,7 +19,7 @@ use crate::sql::walk::{WalkMut, visit_expressions_mut};
 /// The accessor that `stddev(stats_agg(v))` or `stddev(summary, 'population')` calls.
 pub(super) fn accessor_of(function: &Function) -> Option<&'static str> {
     let (accessor, arguments) = ambiguous(function)?;
-    let is_summary = arguments.first().is_some_and(|first| is_call_of(first, &["stats_agg", "rollup"]));
+    let is_summary = arguments.first().is_some_and(|first| is_call_of(first, &["stats_agg", "rollup", "rolling"]));
     (is_summary || arguments.len() == 2 && accessor != STATS_SUM).then_some(accessor)
 }
 

@@ -40,3 +40,10 @@ SELECT rollup(counter) FROM parts, generate_series(1, 2);
 --> error 22000
 SELECT lttb(time, v, 2) FROM m;
 --> error 22023
+SELECT delta(counter_agg(time, n)), average(stats_agg(n)), mean(percentile_agg(n)), vwap(candlestick_agg(time, n, amount::numeric))
+    FROM (SELECT time, v::numeric AS n, amount FROM m) s;
+--> 40|17.5|17.5|17.5
+SELECT sum(rolling(stats) OVER (ORDER BY b ROWS 1 PRECEDING)) FROM parts ORDER BY b;
+--> 40; 50; 30
+SELECT value FROM unnest((SELECT toolkit_experimental.lttb(time, v, 3) FROM m));
+--> 10; 30; 20
