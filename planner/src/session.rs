@@ -7,6 +7,7 @@ mod ddl;
 mod workspace;
 mod savepoints;
 mod snapshots;
+mod dropped_chunks;
 
 mod checks;
 mod constraints;

@@ -60,6 +60,7 @@ pub mod constraints;
 pub(crate) mod functions;
 
 pub(crate) mod bucketed;
+pub(crate) mod fixed_times;
 mod arrays;
 mod from;
 mod json;

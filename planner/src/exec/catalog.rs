@@ -13,7 +13,7 @@ use meridian_proto::command::Command;
 use meridian_proto::continuous::Progress;
 use meridian_proto::object::{Comment, Object, ObjectKind};
 use meridian_proto::workspace::workspace_of;
-use meridian_proto::{ColumnId, NodeId, TableId};
+use meridian_proto::{ChunkId, ColumnId, NodeId, TableId};
 
 use super::actor::Actor;
 use super::maintenance::Upkeep;
@@ -34,6 +34,7 @@ pub(crate) struct Overlay {
     /// Sequences, views, types and schemas that the transaction created or changed.
     pub objects: Vec<Arc<Object>>,
     pub dropped_objects: Vec<u32>,
+    pub dropped_chunks: Arc<BTreeMap<ChunkId, DroppedChunk>>,
     /// Definitions of the created and altered tables.
     pub altered: BTreeMap<TableId, Arc<Table>>,
     pub comments: Vec<Comment>,
@@ -55,13 +56,30 @@ pub(crate) struct Overlay {
     pub node: Option<NodeId>,
 }
 
+/// A chunk that the open transaction drops at its commit.
+#[derive(Clone, Debug)]
+pub(crate) struct DroppedChunk {
+    pub table: TableId,
+    /// Whether the chunk still has its rows, which the transaction must not see.
+    pub is_hidden: bool,
+    /// Number of the transaction's pieces in the chunk when it was hidden or emptied.
+    pub pieces: u32,
+}
+
 impl Overlay {
+    /// The view without the dropped chunks that still have their rows.
+    pub(crate) fn hide_chunks(&self, view: Arc<CatalogView>) -> Arc<CatalogView> {
+        let hidden = self.dropped_chunks.iter().filter(|(_, of)| of.is_hidden).map(|(chunk, _)| *chunk);
+        if self.dropped_chunks.is_empty() { view } else { without_chunks(&view, hidden) }
+    }
+
     /// Whether the transaction has changed no table or other object.
     pub(crate) fn is_empty(&self) -> bool {
         self.dropped.is_empty()
             && self.altered.is_empty()
             && self.objects.is_empty()
             && self.dropped_objects.is_empty()
+            && self.dropped_chunks.is_empty()
             && self.jobs.is_empty()
             && self.results.is_empty()
             && self.node.is_none()
@@ -91,6 +109,12 @@ impl Overlay {
     fn shows(&self, namespace: &str) -> bool {
         workspace_of(namespace).is_none() || self.temporary.as_deref() == Some(namespace)
     }
+}
+
+fn without_chunks(view: &CatalogView, chunks: impl Iterator<Item = ChunkId>) -> Arc<CatalogView> {
+    let removed = chunks.map(NounKey::Chunk).collect();
+    let delta = CatalogDelta { from: view.version(), to: view.version(), changed: Vec::new(), removed };
+    Arc::new(view.apply(&delta).expect("the delta starts at the view's version"))
 }
 
 /// A table without the columns that the transaction has dropped.
@@ -186,11 +210,6 @@ impl NamedTables {
         self.lock().values().find(has_shrunk).map(|table| table.name.clone())
     }
 
-    /// Stops watching a table whose chunks the transaction drops itself.
-    pub(crate) fn forget(&self, table: TableId) {
-        self.lock().remove(&table);
-    }
-
     fn lock(&self) -> MutexGuard<'_, BTreeMap<TableId, Arc<Table>>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -253,15 +272,8 @@ impl StatementCatalog {
     pub(crate) fn stored_rows(&self, table: &Arc<Table>) -> Arc<dyn TableProvider> {
         let mut reader = self.reader();
         if let Some(node) = self.overlay.node.filter(|_| table.hypertable().is_some()) {
-            let removed = self
-                .view
-                .chunks_of(table.id)
-                .filter(|chunk| chunk.primary != node)
-                .map(|chunk| NounKey::Chunk(chunk.id))
-                .collect();
-            let delta =
-                CatalogDelta { from: self.view.version(), to: self.view.version(), changed: Vec::new(), removed };
-            reader.view = Arc::new(self.view.apply(&delta).expect("the delta starts at the view's version"));
+            let elsewhere = self.view.chunks_of(table.id).filter(|chunk| chunk.primary != node);
+            reader.view = without_chunks(&self.view, elsewhere.map(|chunk| chunk.id));
         }
         Arc::new(MeridianTable::new(Arc::clone(table), reader))
     }

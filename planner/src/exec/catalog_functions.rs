@@ -90,6 +90,7 @@ const FUNCTIONS: &[Function] = &[
     function("detach_tablespace", Returns::Int4, |call| dimensions::detach_tablespace(call).boxed()),
     function("detach_tablespaces", Returns::Int4, |call| dimensions::detach_tablespaces(call).boxed()),
     function("reorder_chunk", Returns::Void, |call| dimensions::reorder_chunk(call).boxed()),
+    function("move_chunk", Returns::Void, |call| dimensions::move_to_tablespace(call).boxed()),
     function("hypertable_index_size", Returns::Int8, |call| dimensions::index_size(call).boxed()),
     function("add_continuous_aggregate_policy", Returns::Int4, |call| policies::add_refresh(call).boxed()),
     function("remove_continuous_aggregate_policy", Returns::Void, |call| {

@@ -131,26 +131,16 @@ async fn drop_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<R
 }
 
 impl StatementCatalog {
-    /// Drops chunks by one entry of the catalog (R14). Answers those that were still there.
+    /// Drops chunks by one entry of the catalog (R14), or with the open transaction. Returns the dropped ones.
     pub(crate) async fn drop_chunks(&self, table: &Table, chunks: &[Arc<Chunk>]) -> Result<Vec<ChunkId>, SqlError> {
         if chunks.is_empty() {
             return Ok(vec![]);
         }
-        // The drop takes effect at once. The refresh would then fail at its commit, with the raw rows gone.
-        if self
-            .overlay
-            .refreshed
-            .keys()
-            .any(|oid| self.aggregate_by_oid(*oid).is_some_and(|of| of.source.id == table.id))
-        {
-            return Err(SqlError::new(
-                "25001",
-                "cannot drop chunks before the refresh of their aggregate is committed",
-            )
-            .with_hint("Send the refresh as a statement of its own."));
+        let chunks: Vec<ChunkId> = chunks.iter().map(|chunk| chunk.id).collect();
+        if let Some(deferred) = &self.deferred {
+            deferred.push(Command::DropChunks { table: table.id, chunks: chunks.clone() });
+            return Ok(chunks);
         }
-        let chunks = chunks.iter().map(|chunk| chunk.id).collect();
-        self.named.forget(table.id);
         match self.change_now(Command::DropChunks { table: table.id, chunks }).await? {
             Reply::Chunks(dropped) => Ok(dropped),
             other => Err(SqlError::new("XX000", format!("dropped chunks came to {other:?}"))),

@@ -112,10 +112,11 @@ impl StatementCatalog {
         group.pinned().into_iter().flatten().filter_map(|id| Some(self.view.node(id)?.name.clone())).collect()
     }
 
-    /// The chunks of a table in the order of their creation.
+    /// The chunks of a table in the order of their creation. Within `distributed_exec`, those of one node.
     pub(crate) fn chunks_of(&self, table: &Table) -> Vec<Arc<Chunk>> {
         let active = self.view.chunks_of(table.id).filter(|chunk| chunk.state == ChunkState::Active);
-        let mut chunks: Vec<_> = active.cloned().collect();
+        let mut chunks: Vec<_> =
+            active.filter(|chunk| self.overlay.node.is_none_or(|node| chunk.primary == node)).cloned().collect();
         chunks.sort_unstable_by_key(|chunk| chunk.id);
         chunks
     }

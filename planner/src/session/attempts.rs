@@ -77,6 +77,7 @@ impl Session {
             | Statement::DropObjects(_)
             | Statement::Comment { .. }
             | Statement::DiscardTemporary => Manner::InTransaction,
+            Statement::ComputedCall(call) if call.is_repeated => Manner::InTransaction,
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => Manner::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => Manner::InTransaction,
             _ => Manner::Once,

@@ -40,22 +40,34 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let ((positions, columns), mut values) = (call.columns()?, Vec::new());
-        if let Some(query) = &call.query {
-            let query = parse_query_text(query)?;
-            let planned = Box::pin(self.plan_query(&query, parameters, cancel)).await?;
-            for column in self.all_rows(planned.plan, cancel).await?.columns() {
-                let texts = arrow::compute::cast(column, &DataType::Utf8)?;
-                values.push(texts.as_string::<i32>().iter().flatten().next().map(str::to_owned));
+        let ((positions, columns), mut results) = (call.columns()?, Vec::new());
+        for values in self.computed_arguments(call, parameters, cancel).await? {
+            if let Outcome::Rows { rows, .. } =
+                Box::pin(self.run_statement(&call.with_values(values)?, &[], cancel)).await?
+            {
+                results.push(rows);
             }
         }
-        match Box::pin(self.run_statement(&call.with_values(values)?, &[], cancel)).await? {
-            Outcome::Rows { rows, tag, .. } => {
-                let rows = rows.map(move |batch| Ok(batch?.project(&positions)?)).boxed();
-                Ok(Outcome::Rows { schema: Arc::new(schema_of(&columns)), columns, rows, tag })
-            }
-            other => Ok(other),
+        let rows = futures::stream::iter(results).flatten().map(move |batch| Ok(batch?.project(&positions)?)).boxed();
+        Ok(Outcome::Rows { schema: Arc::new(schema_of(&columns)), columns, rows, tag: "SELECT" })
+    }
+
+    /// The computed arguments of each call, as texts.
+    async fn computed_arguments(
+        &mut self,
+        call: &ComputedCall,
+        parameters: &[ScalarValue],
+        cancel: &CancellationToken,
+    ) -> Result<Vec<Vec<Option<String>>>, SqlError> {
+        let Some(query) = call.query.as_deref().map(parse_query_text).transpose()? else { return Ok(vec![Vec::new()]) };
+        let planned = Box::pin(self.plan_query(&query, parameters, cancel)).await?;
+        let rows = self.all_rows(planned.plan, cancel).await?;
+        let mut calls = vec![Vec::new(); rows.num_rows()];
+        for column in rows.columns() {
+            let texts = arrow::compute::cast(column, &DataType::Utf8)?;
+            calls.iter_mut().zip(texts.as_string::<i32>()).for_each(|(call, text)| call.push(text.map(str::to_owned)));
         }
+        Ok(calls)
     }
 
     pub(super) async fn create_hypertable(
@@ -98,7 +110,8 @@ impl Session {
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
             let highest =
                 moment.view.tables().filter_map(|table| table.hypertable().map(|hypertable| hypertable.id)).max();
-            return answer(call, &table, highest.unwrap_or(0) + 1, true);
+            let kept = self.open_mut()?.ddl.iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
+            return answer(call, &table, highest.unwrap_or(0) + kept as u32, true);
         }
         match self.partition(call, cancel).await? {
             Reply::Hypertable { id, created, .. } => answer(call, &table, id, created),

@@ -36,7 +36,7 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: CancellationToken,
     ) -> Result<Option<Vec<usize>>, SqlError> {
-        let Some((insert, values)) = batchable(prepared) else { return Ok(None) };
+        let Some((insert, values)) = batchable(prepared).filter(|_| !self.hides_chunks()) else { return Ok(None) };
         self.end_run(false).await?;
         if !self.keeps_snapshot() {
             self.named = NamedTables::default();

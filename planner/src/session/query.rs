@@ -85,7 +85,7 @@ impl Session {
             schemas.map(|schema| if schema == "$user" { self.role_name() } else { schema.to_owned() }).collect();
         self.with_code(StatementCatalog {
             actor: self.actor(&view),
-            view,
+            view: overlay.hide_chunks(view),
             overlay: Arc::new(overlay),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,

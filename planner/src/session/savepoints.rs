@@ -109,6 +109,7 @@ impl Session {
         if let Some(writes) = &mut open.writes {
             writes.undo(CommandId(mark.command)).await?;
         }
+        open.hide_chunks_again();
         Box::pin(self.restore_stored_columns()).await
     }
 }

@@ -264,12 +264,14 @@ impl Session {
         self.cursors.hold().await?;
         let Some(open) = &mut self.transaction else { return Ok(()) };
         open.settle();
-        if open.ddl.is_empty() && open.workspace.is_none() && open.deferral.is_empty() && !self.acts_on_commit() {
+        let has_ddl = !open.ddl.is_empty() || open.workspace.is_some() || !open.overlay.dropped_chunks.is_empty();
+        if !has_ddl && open.deferral.is_empty() && !self.acts_on_commit() {
             return self.end_run(true).await;
         }
         self.end_run(false).await?;
         Box::pin(self.check_deferred(true, &CancellationToken::new())).await?;
         Box::pin(self.act_on_commit()).await?;
+        self.open_mut()?.drop_chunks_at_commit()?;
         Box::pin(self.prepare_workspace()).await
     }
 
@@ -396,6 +398,10 @@ impl Open {
     /// Makes the changes by functions a part of the DDL, in the order of the statements.
     pub(super) fn settle(&mut self) {
         for command in self.deferred.take() {
+            if let Command::DropChunks { table, chunks } = command {
+                self.hide_chunks(table, chunks);
+                continue;
+            }
             self.overlay.jobs.push(command.clone());
             self.ddl.push(command);
         }

@@ -20,6 +20,14 @@ pub(super) struct Definition {
     pub value: Option<String>,
 }
 
+impl Definition {
+    /// Whether the option only tunes PostgreSQL's heap, and so has no effect here.
+    pub(super) fn tunes_heap(&self) -> bool {
+        matches!(self.namespace.as_deref(), None | Some("toast"))
+            && (self.name == "fillfactor" || self.name.starts_with("autovacuum_"))
+    }
+}
+
 /// Reads a statement from the word ALTER on.
 pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let all = cursor.rest();
@@ -35,6 +43,13 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             TableChange { table, if_exists, actions: vec![action], tag: "ALTER TABLE" }.into(),
         ));
     }
+    // Without actions, only the table and its owner are checked.
+    let unchanged =
+        |table| Statement::ChangeTable(TableChange { table, if_exists, actions: vec![], tag: "ALTER TABLE" }.into());
+    if cursor.eat_words(&["set", "tablespace"]) || cursor.eat_words(&["cluster", "on"]) {
+        cursor.identifier()?;
+        return cursor.expect_end().map(|()| unchanged(table));
+    }
     let resets = cursor.is_word("reset");
     if !(resets || cursor.is_word("set")) || cursor.rest().get(1).map(|token| &token.token) != Some(&Token::LParen) {
         return match parse_sql(cursor.text, all)? {
@@ -48,6 +63,9 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Err(SqlError::unsupported("ALTER TABLE with several actions is not supported"));
     }
     cursor.expect_end()?;
+    if definitions.iter().all(Definition::tunes_heap) {
+        return Ok(unchanged(table));
+    }
     let options = compression_options(definitions, resets)?;
     Ok(Statement::AlterTable(AlterTable { table, if_exists, options }.into()))
 }
@@ -80,7 +98,7 @@ pub(super) fn value(cursor: &mut Cursor) -> Result<String, SqlError> {
 }
 
 pub(super) fn compression_options(definitions: Vec<Definition>, resets: bool) -> Result<CompressionOptions, SqlError> {
-    let ours = |definition: &Definition| definition.namespace.as_deref() == Some(NAMESPACE);
+    let ours = |definition: &Definition| matches!(definition.namespace.as_deref(), Some(NAMESPACE | "tsdb"));
     let other = definitions.iter().find(|definition| !ours(definition));
     if let Some(Definition { namespace: Some(namespace), .. }) = other {
         return Err(SqlError::new("22023", format!("unrecognized parameter namespace \"{namespace}\"")));
@@ -100,9 +118,11 @@ pub(super) fn compression_options(definitions: Vec<Definition>, resets: bool) ->
     for Definition { name, value, .. } in definitions {
         let needed = || SqlError::new("22023", format!("parameter \"{NAMESPACE}.{name}\" must have a value"));
         let is_new = match name.as_str() {
-            "compress" => compress.replace(boolean(&name, value.as_deref().unwrap_or("true"))?).is_none(),
-            "compress_segmentby" => options.segment_by.replace(value.ok_or_else(needed)?).is_none(),
-            "compress_orderby" => options.order_by.replace(value.ok_or_else(needed)?).is_none(),
+            "compress" | "columnstore" | "enable_columnstore" => {
+                compress.replace(boolean(&name, value.as_deref().unwrap_or("true"))?).is_none()
+            }
+            "compress_segmentby" | "segmentby" => options.segment_by.replace(value.ok_or_else(needed)?).is_none(),
+            "compress_orderby" | "orderby" => options.order_by.replace(value.ok_or_else(needed)?).is_none(),
             "compress_chunk_time_interval" => {
                 let message = format!("parameter \"{NAMESPACE}.{name}\" is not supported");
                 return Err(SqlError::unsupported(message)
@@ -288,7 +308,7 @@ mod tests {
             "0A000",
             "only timescaledb.compress parameters allowed when specifying compression parameters for hypertable",
         );
-        check("fillfactor = 10", "0A000", "storage parameters of tables are not supported");
+        check("parallel_workers = 1", "0A000", "storage parameters of tables are not supported");
         check("toast.x = 10", "22023", "unrecognized parameter namespace \"toast\"");
         check(
             "timescaledb.compress, timescaledb.compress_chunk_time_interval = '1 day'",

@@ -272,6 +272,19 @@ const CALLABLES: &[Callable] = &[
     },
 ];
 
+/// The function `move_chunk`. The procedure of the same name moves a chunk between data nodes.
+pub(super) const MOVE_TO_TABLESPACE: Callable = Callable {
+    name: "move_chunk",
+    shape: Shape::Scalar,
+    parameters: &[
+        ("chunk", Otherwise::Refuse),
+        ("destination_tablespace", Otherwise::Refuse),
+        ("index_destination_tablespace", Otherwise::Null),
+        ("reorder_index", Otherwise::Null),
+        ("verbose", Otherwise::Null),
+    ],
+};
+
 /// The name under which a procedure is planned. No client can write it.
 pub(crate) fn hidden_name(name: &str) -> String {
     format!("{HIDDEN}{name}")
@@ -373,7 +386,7 @@ pub(super) fn function_name(name: &ObjectName) -> Option<String> {
                 "timescaledb_experimental" => {
                     data_nodes::EXPERIMENTAL.iter().chain(policy_sets::CALLABLES).any(|of| of.name == name)
                 }
-                schema => ["pg_catalog", "public", "timescaledb"].contains(&schema),
+                schema => ["pg_catalog", "public", "timescaledb", "toolkit_experimental"].contains(&schema),
             };
             is_there.then_some(name)
         }

@@ -253,16 +253,19 @@ fn assign(assignment: ast::Assignment, values: &mut Vec<(String, ast::Expr)>) ->
 }
 
 /// Spells `ROW(a, b)` as `(a, b)`.
-fn as_tuple(value: ast::Expr) -> ast::Expr {
+pub(super) fn as_tuple(value: ast::Expr) -> ast::Expr {
     let ast::Expr::Function(ast::Function { name, args: ast::FunctionArguments::List(list), .. }) = &value else {
         return value;
     };
+    if !name.to_string().eq_ignore_ascii_case("row") {
+        return value;
+    }
     let field = |argument: &ast::FunctionArg| match argument {
         ast::FunctionArg::Unnamed(ast::FunctionArgExpr::Expr(field)) => Some(field.clone()),
         _ => None,
     };
     let fields: Option<Vec<_>> = list.args.iter().map(field).collect();
-    fields.filter(|_| name.to_string().eq_ignore_ascii_case("row")).map_or(value, ast::Expr::Tuple)
+    fields.map_or(value, ast::Expr::Tuple)
 }
 
 pub(super) fn on_conflict(

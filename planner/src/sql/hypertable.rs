@@ -53,16 +53,29 @@ pub(super) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError
     visit_computed(&mut list.args.clone(), &mut |expr| {
         computed.push(format!("({expr})::text AS a{}", computed.len()));
     });
+    let rows = Some(query).filter(|_| selected.is_none()).and_then(|query| for_each_row(query, &computed));
     let call = ComputedCall {
+        is_repeated: rows.is_some() && query.body.as_select().is_some_and(|select| !select.from.is_empty()),
         function: name,
         as_table: selected.is_some(),
         generalized: is_generalized(&list.args),
         selected: selected.unwrap_or_default(),
         arguments: list.args,
-        query: (!computed.is_empty()).then(|| format!("SELECT {}", computed.join(", "))),
+        query: rows.or_else(|| (!computed.is_empty()).then(|| format!("SELECT {}", computed.join(", ")))),
     };
     let is_plain = call.query.is_none() && call.selected.is_empty();
     Some(if is_plain { call.with_values(Vec::new()) } else { Ok(Statement::ComputedCall(call.into())) })
+}
+
+/// The query of a call with FROM or WHERE, with `items` in place of the call.
+fn for_each_row(query: &ast::Query, items: &[String]) -> Option<String> {
+    query.body.as_select().filter(|select| !select.from.is_empty() || select.selection.is_some())?;
+    let mut query = query.clone();
+    let SetExpr::Select(select) = query.body.as_mut() else { return None };
+    // A name without quotes is printed as it is.
+    let list = ast::Ident::new(if items.is_empty() { "1".to_owned() } else { items.join(", ") });
+    select.projection = vec![SelectItem::UnnamedExpr(Expr::Identifier(list))];
+    Some(query.to_string())
 }
 
 impl ComputedCall {
@@ -120,10 +133,13 @@ fn selected_columns(items: &[SelectItem]) -> Option<Vec<String>> {
 fn sole_function(query: &ast::Query) -> Option<(Function, Option<Vec<String>>)> {
     let SetExpr::Select(select) = query.body.as_ref() else { return None };
     match (select.projection.as_slice(), select.from.as_slice()) {
-        ([SelectItem::UnnamedExpr(expr) | SelectItem::ExprWithAlias { expr, .. }], []) => match expr {
-            Expr::Function(function) => Some((function.clone(), None)),
-            _ => None,
-        },
+        (
+            [
+                SelectItem::UnnamedExpr(Expr::Function(call))
+                | SelectItem::ExprWithAlias { expr: Expr::Function(call), .. },
+            ],
+            _,
+        ) => Some((call.clone(), None)),
         (items, [from]) if from.joins.is_empty() => match &from.relation {
             TableFactor::Table { name, args: Some(args), .. } => {
                 let list =

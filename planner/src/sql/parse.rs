@@ -26,7 +26,7 @@ use super::statement::{
 use super::syntax::{parse_query, parse_query_text, parse_sql, parser_error};
 use super::tokens::{Cursor, slice, split, syntax_error, tokenize};
 use super::types::sql_type;
-use super::vacuum::vacuum;
+use super::vacuum::{cluster, reindex, vacuum};
 use super::{change, create_table, roles, sequences, table_change, writes};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
@@ -87,6 +87,9 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         // Data nodes place their files themselves.
         "create" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "CREATE TABLESPACE" }),
         "drop" if cursor.is_word_at(1, "tablespace") => Ok(Statement::Nothing { tag: "DROP TABLESPACE" }),
+        "alter" if cursor.eat_words(&["alter", "extension", "timescaledb", "update"]) => {
+            Ok(Statement::Nothing { tag: "ALTER EXTENSION" })
+        }
         "comment" => comment_on(cursor),
         "truncate" => change::truncate(cursor),
         "create" => create(cursor),
@@ -120,6 +123,8 @@ fn parse_statement(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         "prepare" | "execute" | "deallocate" => prepared(cursor, &word),
         "explain" => explain(cursor),
         "vacuum" | "analyze" | "analyse" => vacuum(cursor),
+        "cluster" => cluster(cursor),
+        "reindex" => reindex(cursor),
         _ => Err(refuse(cursor, &word)),
     }
 }
@@ -163,7 +168,7 @@ fn refuse(cursor: &Cursor, word: &str) -> SqlError {
     match word {
         "drop" | "alter" | "refresh" | "security" => unsupported(format!("{} {second}", word.to_ascii_uppercase())),
         "listen" | "notify" => unsupported(word.to_ascii_uppercase()).with_hint("Poll a table instead."),
-        "cluster" | "reindex" | "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
+        "load" | "checkpoint" | "import" => unsupported(word.to_ascii_uppercase()),
         _ => cursor.error(),
     }
 }

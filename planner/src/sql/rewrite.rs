@@ -30,7 +30,7 @@ use datafusion::sql::sqlparser::ast::{
 use datafusion::sql::sqlparser::tokenizer::Span;
 use meridian_proto::types::NUMERIC_DIGITS_MAX;
 
-use super::calls::{Callable, Shape, function_name};
+use super::calls::{Callable, MOVE_TO_TABLESPACE, Shape, function_name};
 use super::functions::like_escape::LIKE_ESCAPE;
 use super::names::{HIDDEN, name_columns, name_select};
 use super::similar::similar_to_regex;
@@ -162,6 +162,7 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
         flow(defined::in_expression(expr))?;
+        rows::spell_as_tuples(expr);
         // DataFusion cannot join a subquery without columns.
         if let Expr::Exists { subquery, .. } = expr
             && let ast::SetExpr::Select(select) = subquery.body.as_mut()
@@ -394,13 +395,15 @@ fn operator_function(op: ast::UnaryOperator) -> Result<Option<&'static str>, Sql
 fn rewrite_function(function: &mut Function) -> Result<(), SqlError> {
     if function.name.0.len() == 2
         && let Some(schema) = function.name.0[0].as_ident()
-        && ["pg_catalog", "public", "timescaledb"].contains(&schema.value.to_ascii_lowercase().as_str())
+        && ["pg_catalog", "public", "timescaledb", "toolkit_experimental"]
+            .contains(&schema.value.to_ascii_lowercase().as_str())
     {
         function.name.0.remove(0);
     }
     if let Some(callable) = function_name(&function.name).and_then(|name| Callable::find(&name)) {
+        let is_to_tablespace = callable.name == MOVE_TO_TABLESPACE.name && function.name.0.len() == 1;
         function.name.0.drain(..function.name.0.len() - 1);
-        return rewrite_call(function, callable);
+        return rewrite_call(function, if is_to_tablespace { &MOVE_TO_TABLESPACE } else { callable });
     }
     let name = match function.name.0.as_slice() {
         [part] => part.as_ident().map(|name| name.value.to_ascii_lowercase()).unwrap_or_default(),

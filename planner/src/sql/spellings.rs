@@ -34,6 +34,14 @@ pub(super) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             }
             // In CREATE INDEX. Without inheritance, ONLY has no effect.
             [Keyword::ON, Keyword::ONLY, _] => drop(tokens.remove(at + 1)),
+            // In CREATE INDEX. Indexes have no files.
+            [_, Keyword::TABLESPACE, _]
+                if is(&tokens, at, &Token::RParen)
+                    && at + 2 < tokens.len()
+                    && tokens[1..3].iter().any(|word| keyword(word) == Keyword::INDEX) =>
+            {
+                tokens.drain(at + 1..at + 3);
+            }
             // In MERGE.
             [Keyword::INSERT, Keyword::DEFAULT, Keyword::VALUES] => {
                 let default = tokens.remove(at + 1);

@@ -482,8 +482,10 @@ pub struct ComputedCall {
     /// Result columns; empty for all.
     pub selected: Vec<String>,
     pub arguments: Vec<ast::FunctionArg>,
-    /// Query for the computed arguments, as texts.
+    /// Query for the computed arguments, as texts. The call is made once for each row.
     pub query: Option<String>,
+    /// Whether the query has FROM, and so may have several rows.
+    pub is_repeated: bool,
 }
 
 /// A call of `add_dimension` or `set_number_partitions`.

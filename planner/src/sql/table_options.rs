@@ -37,7 +37,7 @@ pub(super) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
         return Ok(options);
     }
     cursor.expect(&Token::LParen)?;
-    for Definition { namespace, name, value } in definitions(cursor)? {
+    for Definition { namespace, name, value } in definitions(cursor)?.into_iter().filter(|of| !of.tunes_heap()) {
         // pg_dump quotes namespace and name as one identifier.
         let full = namespace.map_or_else(|| name.clone(), |namespace| format!("{namespace}.{name}"));
         match full.split_once('.') {
@@ -47,8 +47,6 @@ pub(super) fn read(cursor: &mut Cursor) -> Result<Options, SqlError> {
                 }
             }
             Some(_) => return Err(invalid(format!("unrecognized parameter \"{full}\""))),
-            // These only tune PostgreSQL's heap.
-            None if full == "fillfactor" || full.starts_with("autovacuum_") => {}
             None => return Err(SqlError::unsupported(format!("storage parameter \"{full}\" is not supported"))),
         }
     }

@@ -1,5 +1,5 @@
-//! VACUUM and ANALYZE. Shards compact their segments and keep their statistics by themselves, so these statements only
-//! check their names.
+//! VACUUM, ANALYZE, CLUSTER and REINDEX. Shards sort and compact their segments and keep their statistics by
+//! themselves, so these statements only check the names of their tables.
 
 use datafusion::sql::sqlparser::tokenizer::Token;
 
@@ -23,6 +23,30 @@ pub(super) fn vacuum(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     }
     cursor.expect_end()?;
     Ok(Statement::Vacuum { tag, queries })
+}
+
+/// `CLUSTER [VERBOSE] [table [USING index]]`
+pub(super) fn cluster(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    cursor.eat_word("verbose");
+    let queries = if cursor.is_end() { Vec::new() } else { vec![query_of_table(cursor)?] };
+    if cursor.eat_word("using") {
+        cursor.identifier()?;
+    }
+    cursor.expect_end().map(|()| Statement::Vacuum { tag: "CLUSTER", queries })
+}
+
+/// `REINDEX [(options)] {TABLE | INDEX | SCHEMA | DATABASE} [CONCURRENTLY] name`
+pub(super) fn reindex(cursor: &mut Cursor) -> Result<Statement, SqlError> {
+    cursor.skip(1);
+    if cursor.eat(&Token::LParen) {
+        cursor.up_to_close()?;
+    }
+    let kind = ["table", "index", "schema", "database"].into_iter().find(|kind| cursor.eat_word(kind));
+    let is_table = kind.ok_or_else(|| cursor.error())? == "table";
+    cursor.eat_word("concurrently");
+    let queries = Vec::from_iter(is_table.then_some(query_of_table(cursor)?));
+    cursor.expect_end().map(|()| Statement::Vacuum { tag: "REINDEX", queries })
 }
 
 /// Reads a table with its columns, and returns a query that names them.

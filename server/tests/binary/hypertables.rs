@@ -36,6 +36,11 @@ async fn gap_filling_and_the_toolkit() {
     run(concat!(include_str!("hypertables/gaps.sql"), include_str!("hypertables/toolkit.sql"))).await;
 }
 
+#[tokio::test]
+async fn scripts_for_maintenance() {
+    run(include_str!("hypertables/scripts.sql")).await;
+}
+
 async fn run(text: &str) {
     let mut cluster = Cluster::start(1, 2);
     let (sql, mut differences) = (cluster.connect().await, Vec::new());

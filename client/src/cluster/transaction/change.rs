@@ -28,6 +28,12 @@ pub(super) enum Gone {
     Portion(u64),
 }
 
+impl Part {
+    fn all_gone() -> Self {
+        Self { gone: Some(Gone::Named(wire::DeletedRows { all: true, ..wire::DeletedRows::default() })), come: None }
+    }
+}
+
 impl Transaction {
     /// Deletes rows that the statement read at its snapshot, and adds others. Both batches have all columns of the
     /// table. `is_all`: the statement is the whole transaction. If it touches one chunk only, that chunk commits it in
@@ -74,10 +80,24 @@ impl Transaction {
     pub async fn empty(&mut self, table: &Arc<Table>, stamp: StatementStamp, is_all: bool) -> Result<(), Refusal> {
         let deadline = tokio::time::Instant::now() + super::WRITE_TIMEOUT;
         let view = self.inner.cluster.catalog.wait_for(stamp.version, deadline).await?;
-        let all = || wire::DeletedRows { all: true, ..wire::DeletedRows::default() };
-        let part = |chunk: ChunkId| (chunk, Part { gone: Some(Gone::Named(all())), come: None });
-        let parts = view.chunks_of(table.id).map(|chunk| part(chunk.id)).collect();
+        let parts = view.chunks_of(table.id).map(|chunk| (chunk.id, Part::all_gone())).collect();
         self.send_parts(table, parts, stamp, is_all).await
+    }
+
+    /// Stages the deletion of all rows that the statement sees in some chunks.
+    pub async fn empty_chunks(
+        &mut self,
+        table: &Arc<Table>,
+        chunks: &[ChunkId],
+        stamp: StatementStamp,
+    ) -> Result<(), Refusal> {
+        self.send_parts(table, chunks.iter().map(|chunk| (*chunk, Part::all_gone())).collect(), stamp, false).await
+    }
+
+    /// Number of pieces that were sent to a chunk.
+    #[must_use]
+    pub fn pieces_of(&self, chunk: ChunkId) -> u32 {
+        self.core.pieces_of(chunk)
     }
 
     async fn send_parts(

@@ -126,13 +126,23 @@ pub(super) async fn set_integer_now(mut call: Call) -> Answer {
 }
 
 /// `reorder_chunk(chunk, index, verbose)`
-pub(super) async fn reorder_chunk(mut call: Call) -> Answer {
+pub(super) async fn reorder_chunk(call: Call) -> Answer {
+    leave_chunk(call, "segments are always sorted", None)
+}
+
+/// `move_chunk(chunk, destination_tablespace, ...)`
+pub(super) async fn move_to_tablespace(call: Call) -> Answer {
+    let hint = "To move a chunk between data nodes, use CALL timescaledb_experimental.move_chunk.";
+    leave_chunk(call, "there are no tablespaces", Some(hint))
+}
+
+fn leave_chunk(mut call: Call, reason: &str, hint: Option<&str>) -> Answer {
     let relation = call.text()?.map(|name| call.catalog.relation(&name)).transpose()?;
     let Some(Relation::Chunk(table, _)) = relation else {
         return Err(SqlError::new("22023", "must provide a valid chunk to cluster"));
     };
     call.catalog.check_table_owner(&table)?;
-    call.environment.tell("NOTICE", "reorder_chunk has nothing to do: segments are always sorted".to_owned(), None);
+    call.environment.tell("NOTICE", format!("{} has nothing to do: {reason}", call.name), hint);
     Ok(nothing())
 }
 

@@ -29,6 +29,12 @@ impl Session {
         }
         self.code.level.may_commit = false;
         let nodes = self.listed_nodes(&names)?;
+        let is_partial = nodes.len() < self.listed_nodes(&Datum::text(None))?.len();
+        if is_partial
+            && statements.iter().any(|of| matches!(of, Statement::Truncate { .. } | Statement::DropTable { .. }))
+        {
+            return Err(SqlError::unsupported("a table cannot be truncated or dropped on some data nodes only"));
+        }
         for statement in &statements {
             let targets = if self.runs_by_node(statement) { nodes.iter().map(Some).collect() } else { vec![None] };
             // One snapshot, so that a row that an UPDATE moves to another node is not changed again there.

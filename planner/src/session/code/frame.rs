@@ -22,14 +22,17 @@ pub(super) struct Frame {
     /// Position of FOUND.
     pub found: usize,
     pub row_count: usize,
-    /// The error that the running handler has caught.
-    pub caught: Option<SqlError>,
-    /// Line and name of the running statement.
-    pub at: (u64, &'static str),
+    /// The error that the running handler has caught, and its origin.
+    pub caught: Option<(SqlError, Position)>,
+    /// The running statement.
+    pub at: Position,
     /// The returned rows, as pieces of columns.
     pub rows: Vec<Vec<Datum>>,
     pub memory: Option<MemoryReservation>,
 }
+
+/// Line and name of a statement.
+pub(super) type Position = (u64, &'static str);
 
 #[derive(Clone)]
 pub(super) struct Variable {
@@ -204,10 +207,10 @@ impl Frame {
         self.variables[self.found].value = Value::Scalar(Datum::flag(count > 0));
     }
 
-    /// Adds the running statement to the context of an error.
-    pub fn located(&self, error: SqlError) -> SqlError {
+    /// Adds a statement to the context of an error.
+    pub fn located(&self, error: SqlError, (line, step): Position) -> SqlError {
         let name = self.callee.as_ref().map_or_else(|| "inline_code_block".to_owned(), |of| of.routine.signature());
-        within(error, &format!("PL/pgSQL function {name} line {} at {}", self.at.0, self.at.1))
+        within(error, &format!("PL/pgSQL function {name} line {line} at {step}"))
     }
 }
 

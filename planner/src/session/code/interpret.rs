@@ -7,6 +7,7 @@ use arrow::buffer::OffsetBuffer;
 use arrow::compute::concat;
 use arrow::datatypes::Field;
 use futures::future::BoxFuture;
+use meridian_proto::SqlType;
 
 use super::frame::{Frame, Record, Rows, Value, Variable};
 use super::raise::{caught, diagnostic};
@@ -46,7 +47,7 @@ impl Session {
     pub(super) async fn run_program(&mut self, frame: &mut Frame, program: &Program) -> Result<Flow, SqlError> {
         (frame.on_conflict, frame.found, frame.at) = (program.on_conflict, frame.variables.len(), (1, "DECLARE"));
         frame.variables.push(Variable::scalar("found", Datum::flag(false)));
-        self.run_block(frame, &program.block).await.map_err(|error| frame.located(error))
+        self.run_block(frame, &program.block).await.map_err(|error| frame.located(error, frame.at))
     }
 
     async fn run_block(&mut self, frame: &mut Frame, block: &Block) -> Result<Flow, SqlError> {
@@ -120,7 +121,7 @@ impl Session {
         self.code.cache.expressions.clear();
         frame.variables.push(Variable::scalar("sqlstate", Datum::text(Some(&error.sqlstate))));
         frame.variables.push(Variable::scalar("sqlerrm", Datum::text(Some(&error.message))));
-        let outer = frame.caught.replace(error);
+        let outer = frame.caught.replace((error, frame.at));
         let result = self.run_lines(frame, &handler.body).await;
         frame.caught = outer;
         result
@@ -171,7 +172,11 @@ impl Session {
             }
             Step::Assign { target, index, value } => self.run_assignment(frame, target, index.as_ref(), value).await?,
             Step::Raise(raise) => self.raise(frame, raise).await?,
-            Step::RaiseAgain => return Err(caught(frame, "RAISE without parameters")?.clone()),
+            Step::RaiseAgain => {
+                let (error, at) = caught(frame, "RAISE without parameters")?;
+                frame.at = at;
+                return Err(error);
+            }
             Step::Assert { condition, message } => self.run_assertion(frame, condition, message.as_ref()).await?,
             Step::Perform(sql) => {
                 let text = self.filled(frame, sql)?;
@@ -287,6 +292,10 @@ impl Session {
                 frame.variables[last].value = Value::Scalar(Datum::integer((from + step * turn as i64) as i32));
             }
             Turns::Rows(targets, rows) if turn < rows.count => self.assign_row(frame, targets, rows.record(turn))?,
+            // A query without rows sets the variables to NULL.
+            Turns::Rows(targets, rows) if turn == 0 => {
+                return self.assign_row(frame, targets, rows.record(0)).map(|()| false);
+            }
             Turns::Elements(target, all) if turn < all.values.len() => {
                 self.assign(frame, target, Value::Scalar(all.row(turn)))?
             }
@@ -304,8 +313,12 @@ impl Session {
     ) -> Result<(), SqlError> {
         let mut value = self.evaluate(frame, value).await?;
         if let Some(index) = index {
-            let index = self.evaluate_integer(frame, index, "array subscript in assignment").await?;
             let array = self.scalar_of(frame.value(&frame.target(target)?)?);
+            if array.of.sql == SqlType::Jsonb {
+                return Err(SqlError::unsupported("assignments to subscripts of jsonb are not supported")
+                    .with_hint("Use jsonb_set."));
+            }
+            let index = self.evaluate_integer(frame, index, "array subscript in assignment").await?;
             let element = self.convert(self.scalar_of(value), &elements_of(&array)?.of)?;
             value = Value::Scalar(with_element(array, index, &element)?);
         }

@@ -319,7 +319,7 @@ impl Session {
             _ if routine.returns_set => Ok(()),
             _ => self.return_row(frame, None),
         }
-        .map_err(|error| frame.located(error))
+        .map_err(|error| frame.located(error, frame.at))
     }
 
     async fn run_sql_body(&mut self, callee: &Callee, frame: &mut Frame, statements: &[Sql]) -> Result<(), SqlError> {

@@ -2,7 +2,7 @@
 
 use std::sync::PoisonError;
 
-use super::frame::Frame;
+use super::frame::{Frame, Position};
 use crate::error::SqlError;
 use crate::outcome::Notice;
 use crate::session::Session;
@@ -66,14 +66,15 @@ fn default_sqlstate(severity: &str) -> &'static str {
     }
 }
 
-pub(super) fn caught<'a>(frame: &'a Frame, statement: &str) -> Result<&'a SqlError, SqlError> {
+pub(super) fn caught(frame: &Frame, statement: &str) -> Result<(SqlError, Position), SqlError> {
     let outside = || SqlError::new("0Z002", format!("{statement} cannot be used outside an exception handler"));
-    frame.caught.as_ref().ok_or_else(outside)
+    frame.caught.clone().ok_or_else(outside)
 }
 
 /// The value of an item of GET DIAGNOSTICS.
 pub(super) fn diagnostic(frame: &Frame, item: &str) -> Result<String, SqlError> {
-    let error = || caught(frame, "GET STACKED DIAGNOSTICS").cloned();
+    let stacked = || caught(frame, "GET STACKED DIAGNOSTICS");
+    let error = || stacked().map(|(error, _)| error);
     let about = || error().map(|error| error.about.unwrap_or_default());
     Ok(match item {
         "row_count" => frame.row_count.to_string(),
@@ -81,7 +82,7 @@ pub(super) fn diagnostic(frame: &Frame, item: &str) -> Result<String, SqlError> 
         "message_text" => error()?.message,
         "pg_exception_detail" => error()?.detail.unwrap_or_default(),
         "pg_exception_hint" => error()?.hint.unwrap_or_default(),
-        "pg_exception_context" => frame.located(error()?).context.unwrap_or_default(),
+        "pg_exception_context" => stacked().map(|(error, at)| frame.located(error, at))?.context.unwrap_or_default(),
         "column_name" => about()?.column.unwrap_or_default(),
         "constraint_name" => about()?.constraint.unwrap_or_default(),
         "table_name" => about()?.table,

@@ -24,7 +24,7 @@ use crate::exec::source::FragmentSource;
 use crate::outcome::Outcome;
 use crate::session::Session;
 use crate::session::savepoints::Mark;
-use crate::session::transaction::Moment;
+use crate::session::transaction::{Moment, Open};
 use crate::sql::code::program::{Program, Sql};
 use crate::sql::code::template::Hole;
 use crate::sql::statement::Statement;
@@ -187,6 +187,9 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
+        if self.hides_chunks() {
+            Box::pin(self.empty_dropped_chunks(statement, cancel)).await?;
+        }
         let may_fire =
             changes_rows(statement) || matches!(statement, Statement::CopyFrom(_) | Statement::Truncate { .. });
         self.code.running = Running { may_fire, ..Running::default() };
@@ -265,6 +268,7 @@ impl Session {
         if result.is_ok() {
             result = Box::pin(self.end_run(false)).await.and(result);
         }
+        self.transaction.iter_mut().for_each(Open::settle);
         let Suspended { level, running, named, results, pinned } = suspended;
         (self.code.level, self.code.running, self.named, self.results) = (level, running, named, results);
         self.code.publish();

@@ -26,6 +26,7 @@ use crate::session::create_table::{columns_of_plan, defined};
 use crate::session::workspace::path;
 use crate::sql::bucketed::{BucketedQuery, Joined, invalid, not_immutable};
 use crate::sql::continuous::{NewAggregate, Refresh};
+use crate::sql::fixed_times::fix_times;
 use crate::sql::plan::Planning;
 use crate::sql::statement::{ChunkInterval, CreateTable, HypertableCall, Name};
 use crate::sql::syntax::{parse_expression, parse_query_text};
@@ -115,7 +116,9 @@ impl Design {
         let space = space_of(&query, &joined, &source).unwrap_or_default();
         // The text of an origin would be read in the time zone of each session.
         let spelling = if bucketing.origin.is_some() { spelt_out(&arguments, &joined, time)? } else { call.clone() };
-        let query = query.finish(&call, &spelling)?;
+        let tables: Vec<_> = query.relations()?.iter().filter_map(|of| catalog.storage(&of.name)).collect();
+        let mut query = query.finish(&call, &spelling)?;
+        fix_times(&mut query, &|name| is_timestamptz(name, &tables), &planning.environment().format);
         let mut columns = columns_of_plan(&planning.analyze(planning.query(&query, &[])?)?, &new.columns)?;
         columns[bucket].not_null = true;
         let mut query = map_relations(&query.to_string(), &mut |read| {
@@ -170,6 +173,12 @@ impl Design {
         let continuous = Continuous { materialization, source, bucketing, is_real_time, progress };
         View { query: self.query, columns, types, continuous: Some(Box::new(continuous)) }
     }
+}
+
+/// Whether the tables have columns of this name, and all of them are timestamptz.
+fn is_timestamptz(name: &str, tables: &[Arc<Table>]) -> bool {
+    let mut named = tables.iter().flat_map(|table| &table.schema.columns).filter(|of| of.name == name).peekable();
+    named.peek().is_some() && named.all(|column| column.sql_type == SqlType::Timestamptz)
 }
 
 fn check_immutable(plan: &LogicalPlan) -> Result<(), SqlError> {

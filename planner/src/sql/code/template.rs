@@ -105,7 +105,7 @@ impl Finder<'_> {
                 continue;
             }
             let rest = cursor.rest();
-            let parts = dotted_name(cursor);
+            let parts = self.enclosed_record(cursor).unwrap_or_else(|| dotted_name(cursor));
             let read = &rest[..rest.len() - cursor.rest().len()];
             let is_other = ["(", "=>", ":="].contains(&ahead(cursor, 0).as_str())
                 || tokens.last().is_some_and(|last| last.token == Token::Period);
@@ -126,6 +126,22 @@ impl Finder<'_> {
             self.candidates.insert(span.start, Candidate { hole, parts, is_value });
         }
         tokens
+    }
+
+    /// Reads `(record).field`, `(record).*` or `ROW(record.*)`, if the record is a variable.
+    fn enclosed_record(&self, cursor: &mut Cursor) -> Option<Vec<String>> {
+        let mut inner = Cursor::new(cursor.text, cursor.rest());
+        let is_row = inner.eat_word("row");
+        let mut parts = inner.eat(&Token::LParen).then(|| dotted_name(&mut inner))?;
+        inner.eat(&Token::RParen).then_some(())?;
+        if !is_row {
+            inner.eat(&Token::Period).then_some(())?;
+            parts.push(if inner.eat(&Token::Mul) { "*".to_owned() } else { inner.identifier().ok()? });
+        }
+        (self.scope.variable)(&parts)?.field.filter(|field| !is_row || field == "*")?;
+        parts.truncate(parts.len() - usize::from(is_row));
+        cursor.skip(cursor.rest().len() - inner.rest().len());
+        Some(parts)
     }
 
     /// Notes that an expression is a whole item of a select list or of VALUES.

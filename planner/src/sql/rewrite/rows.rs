@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::super::calls::function_name;
+use super::super::change::as_tuple;
 use super::super::names::HIDDEN;
 use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
@@ -57,6 +58,18 @@ pub(super) fn compare_rows(expr: &Expr) -> Result<Option<Expr>, SqlError> {
             Ok(Some(Expr::Function(function)))
         }
         _ => Ok(None),
+    }
+}
+
+/// Spells the operands of `ROW(a, b) = ROW(c, d)` without the word.
+pub(super) fn spell_as_tuples(expr: &mut Expr) {
+    if let Expr::BinaryOp { left, right, .. }
+    | Expr::IsDistinctFrom(left, right)
+    | Expr::IsNotDistinctFrom(left, right) = expr
+    {
+        for operand in [left, right].into_iter().filter(|operand| matches!(operand.as_ref(), Expr::Function(_))) {
+            **operand = as_tuple(std::mem::replace(operand.as_mut(), Expr::Tuple(Vec::new())));
+        }
     }
 }
 

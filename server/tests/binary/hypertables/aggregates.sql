@@ -65,9 +65,7 @@ SELECT total FROM monthly;
 --> 16; 128
 
 -- Buckets outlive their raw rows until a refresh covers them. Dropped buckets come back only by force.
-CALL refresh_continuous_aggregate('reports.hours', NULL, NULL, true); SELECT drop_chunks('raw', now());
---> error 25001
-SELECT drop_chunks('raw', older_than => '2024-01-02');
+CALL refresh_continuous_aggregate('reports.hours', NULL, NULL, true); SELECT drop_chunks('raw', older_than => '2024-01-02');
 CALL refresh_continuous_aggregate('reports.hours', '2024-01-02', NULL);
 SELECT amount FROM reports.hours ORDER BY hour;
 --> 113; 15; 7; 9
@@ -141,3 +139,14 @@ DROP MATERIALIZED VIEW IF EXISTS weeks, nothing;
 DROP TABLE raw CASCADE;
 SELECT hypertable_name FROM timescaledb_information.dimensions;
 --> days
+
+-- A constant keeps the time zone in which the aggregate was created.
+CREATE TABLE zoned (time timestamptz) WITH (tsdb.hypertable, tsdb.partition_column = 'time');
+INSERT INTO zoned VALUES ('2024-01-01 03:00Z'), ('2024-01-01 12:00Z');
+CREATE MATERIALIZED VIEW late WITH (timescaledb.continuous) AS
+    SELECT time_bucket('1 day', time), count(*) FROM zoned WHERE time > '2024-01-01 06:00' GROUP BY 1 WITH NO DATA;
+SET timezone = 'Asia/Tokyo';
+CALL refresh_continuous_aggregate('late', NULL, NULL);
+SELECT count FROM late;
+--> 1
+RESET timezone;

@@ -51,3 +51,15 @@ DO $$ BEGIN IF NOT EXISTS (SELECT 1 FROM pg_tables WHERE tablename = 'm') THEN C
 --! DO $$ DECLARE name text := 'm'; width interval := '1 day'; BEGIN PERFORM create_hypertable('s.' || name, 'time', chunk_time_interval => width); END $$
 --! SELECT time_interval FROM timescaledb_information.dimensions --> 1 day
 --! DO $$ DECLARE c CURSOR FOR SELECT 1; BEGIN END $$ --> error 0A000
+
+-- A loop without rows clears its variable, and an error remembers its statement.
+DO $$ DECLARE i int := 5; BEGIN FOR i IN SELECT 1 WHERE false LOOP END LOOP; ASSERT i IS NULL; END $$;
+DO $$ DECLARE c text; BEGIN RAISE 'x'; EXCEPTION WHEN OTHERS THEN GET STACKED DIAGNOSTICS c = PG_EXCEPTION_CONTEXT; ASSERT c LIKE '% at RAISE'; END $$;
+
+-- A function runs after the sort, and only for the rows within the LIMIT.
+CREATE TABLE visits (n serial, id int);
+CREATE FUNCTION visit(x int) RETURNS int LANGUAGE plpgsql AS $$ BEGIN INSERT INTO visits (id) VALUES (x); RETURN x; END $$;
+SELECT visit(x) FROM generate_series(1, 5) x ORDER BY x DESC LIMIT 2;
+SELECT count(*) FROM (SELECT visit(x) FROM generate_series(1, 5) x ORDER BY x LIMIT 1) s;
+SELECT visit(x) FROM generate_series(6, 7) x ORDER BY 1 DESC LIMIT 1;
+SELECT id FROM visits ORDER BY n;

@@ -54,3 +54,10 @@ CREATE TRIGGER interfere BEFORE UPDATE ON once FOR EACH ROW EXECUTE FUNCTION int
 UPDATE once SET n = 0; -- fails
 SELECT * FROM once;
 --! CREATE TRIGGER t AFTER INSERT ON m REFERENCING NEW TABLE AS n EXECUTE FUNCTION note() --> error 0A000
+
+-- Records in parentheses and in ROW.
+CREATE TABLE watched (id int, v int); CREATE TABLE versions (id int, v int); INSERT INTO watched VALUES (1, 1), (2, NULL);
+CREATE FUNCTION keep_version() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF ROW(NEW.*) IS DISTINCT FROM ROW(OLD.*) AND ROW(NEW.id, 1) = ROW((OLD).id, 1) THEN EXECUTE 'INSERT INTO versions SELECT ($1).*' USING OLD; INSERT INTO versions SELECT (NEW).*; END IF; RETURN NULL; END $$;
+CREATE TRIGGER keep_version AFTER UPDATE ON watched FOR EACH ROW EXECUTE FUNCTION keep_version();
+UPDATE watched SET v = 1;
+SELECT * FROM versions ORDER BY v;

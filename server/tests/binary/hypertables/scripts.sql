@@ -1,0 +1,84 @@
+-- covers statement: ALTER EXTENSION, CLUSTER, REINDEX
+-- covers function: create_hypertable, drop_chunks, compress_chunk, move_chunk
+
+-- create_hypertable runs once for each row, for all of them or for none.
+CREATE TABLE m (time int PRIMARY KEY, v int);
+CREATE TABLE archive (LIKE m);
+SELECT create_hypertable('m', 'time') WHERE false;
+SELECT create_hypertable(t, 'time') FROM unnest(ARRAY['m', 'nothing']) t;
+--> error 42P01
+SELECT create_hypertable(t::regclass, by_range('time', 10)) FROM unnest(ARRAY['m', 'archive']) t;
+--> (1,t); (2,t)
+INSERT INTO m SELECT t, 1 FROM generate_series(0, 59, 5) t;
+CREATE VIEW state AS SELECT count(*), sum(v), (SELECT count(*) FROM show_chunks('m')) AS chunks FROM m;
+
+-- Functions with effects obey CASE and LIMIT, and run even if nobody reads their values.
+ALTER TABLE m SET (timescaledb.enable_columnstore, tsdb.orderby = 'time');
+CREATE VIEW chunks AS SELECT chunk_schema || '.' || chunk_name AS name, range_start_integer AS start, is_compressed
+    FROM timescaledb_information.chunks;
+SELECT compress_chunk(name::regclass) FROM chunks ORDER BY start LIMIT 1;
+SELECT CASE WHEN start = 20 THEN compress_chunk(name::regclass) END FROM chunks;
+SELECT count(*) FROM (SELECT compress_chunk(name::regclass) FROM chunks WHERE start = 40) s;
+SELECT start FROM chunks WHERE is_compressed ORDER BY 1;
+--> 0; 20; 40
+SELECT CASE WHEN count > 100 THEN set_chunk_time_interval('m', 5) END FROM state;
+SELECT DISTINCT integer_interval FROM timescaledb_information.dimensions;
+--> 10
+
+-- drop_chunks is a part of its transaction.
+BEGIN;
+SELECT drop_chunks('m', 20);
+TABLE state;
+--> 8|8|4
+ROLLBACK;
+CREATE PROCEDURE move_out(fails bool) LANGUAGE plpgsql AS $$ BEGIN
+    INSERT INTO archive SELECT * FROM m WHERE time < 10; PERFORM drop_chunks('m', 10); ASSERT NOT fails; END $$;
+CALL move_out(true);
+--> error P0004
+DO $$ BEGIN CALL move_out(true); EXCEPTION WHEN assert_failure THEN END $$;
+TABLE state;
+--> 12|12|6
+CALL move_out(false);
+SELECT *, (SELECT count(*) FROM archive) FROM state;
+--> 10|10|5|2
+
+-- Rows that are written after the drop stay, also with the keys of dropped rows.
+BEGIN;
+INSERT INTO m VALUES (21, 1);
+CREATE TEMPORARY TABLE coarse ON COMMIT DROP AS SELECT min(time), sum(v) FROM m WHERE time < 30;
+SELECT drop_chunks('m', 30);
+INSERT INTO m SELECT * FROM coarse;
+COMMIT;
+TABLE state;
+--> 7|11|4
+BEGIN; SELECT drop_chunks('m', 20); SAVEPOINT s; INSERT INTO m VALUES (11, 1); ROLLBACK TO s; COMMIT;
+TABLE state;
+--> 6|6|3
+CREATE FUNCTION purge() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN PERFORM drop_chunks('m', 40); RETURN NEW; END $$;
+CREATE TRIGGER purge BEFORE INSERT ON m EXECUTE FUNCTION purge();
+INSERT INTO m VALUES (31, 1);
+--> error 0A000
+INSERT INTO m VALUES (41, 1);
+TABLE state;
+--> 5|5|2
+
+-- Accepted without effect.
+ALTER EXTENSION timescaledb UPDATE;
+CREATE INDEX by_value ON m (v) TABLESPACE slow;
+ALTER TABLE m SET TABLESPACE slow;
+ALTER TABLE m SET (fillfactor = 90, toast.autovacuum_enabled = false);
+ALTER TABLE m CLUSTER ON by_value;
+CLUSTER m USING by_value;
+REINDEX TABLE m;
+SELECT move_chunk(chunk => c, destination_tablespace => 'slow', index_destination_tablespace => 'slow') FROM show_chunks('m') c;
+ALTER TABLE nothing SET TABLESPACE slow;
+--> error 42P01
+
+-- distributed_exec leaves the rows of other nodes alone.
+CREATE TABLE wide (time int, device int) WITH (tsdb.hypertable, tsdb.partition_column = 'time', tsdb.hash_partitions = 'device 2');
+INSERT INTO wide SELECT 1, d FROM generate_series(1, 40) d;
+CALL distributed_exec('DROP TABLE wide', '{dn1}');
+--> error 0A000
+CALL distributed_exec($$ SELECT drop_chunks('wide', newer_than => 0) $$, '{dn1}');
+SELECT DISTINCT data_nodes FROM timescaledb_information.chunks WHERE hypertable_name = 'wide';
+--> {dn2}
