@@ -118,9 +118,8 @@ impl Reporter {
 
     /// Sends reports to one member until it stops answering.
     async fn report_to(&self, address: &str) -> Result<(), Status> {
+        // The first report waits for the member's answer to the call. A node that receives nothing must count as dead.
         let (sender, receiver) = mpsc::channel(REPORTS_MAX);
-        // The first report is sent with the call: a server may answer only after it has received one.
-        let _ = sender.try_send(self.report());
         let mut client = self.cluster.meta.client(address);
         let call = client.report(ReceiverStream::new(receiver));
         let silence_max = SILENCE_MIN.max(self.heartbeat * SILENCE_HEARTBEATS);

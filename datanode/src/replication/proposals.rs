@@ -48,9 +48,12 @@ impl Proposals {
         if waiting.is_empty() {
             return Ok(());
         }
+        let deadline = Instant::now() + PROPOSE_WAIT;
+        // A node that sends but does not receive takes all its backups for lost. Without them no chunk could fail over,
+        // so the node first proves that it hears the meta group.
+        peers.cluster.meta.timestamp(deadline).await?;
         info!(chunks = waiting.len(), "proposing other in-sync sets");
         debug!(proposals = ?waiting);
-        let deadline = Instant::now() + PROPOSE_WAIT;
         let version = peers.cluster.meta.propose_replicas(peers.node, waiting.into_iter().collect(), deadline).await?;
         peers.cluster.catalog.wait_for(version, deadline).await.map(drop)
     }

@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
-use crate::common::{Cluster, Loader, PATIENCE, Sql, check_rows, snapshot};
+use crate::common::{Cluster, Loader, Node, NodeSpec, PATIENCE, Proxy, Sql, check_rows, snapshot};
 use crate::damage::{files, flip_bit};
 
 const FLAGS: [&str; 2] = ["--set=data.wal_file=1MiB", "--set=data.page_cache=0"];
@@ -167,6 +167,40 @@ async fn rotten_and_old_replicas_are_replaced() {
     cluster.data[1 - primary].kill();
     assert_eq!(sql.one(read).await, "1005");
     cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
+    let advertise = |proxy: &Proxy| format!("--set=cluster.advertise={}", proxy.address());
+    let (folder, meta, proxies) = (tempfile::tempdir().unwrap(), Proxy::start(), [Proxy::start(), Proxy::start()]);
+    let mut cluster = Cluster::start_with(1, 0, &[&advertise(&meta)]);
+    meta.lead_to(&cluster.access[0].cluster_address());
+    for (name, proxy) in ["dn1", "dn2"].into_iter().zip(&proxies) {
+        let (folder, join) = (folder.path().join(name), vec![meta.address()]);
+        let flags = vec![advertise(proxy), "--shards=1".to_owned(), FLAGS[0].to_owned()];
+        let mut node = Node::new(NodeSpec { role: "data", name: name.to_owned(), folder, join, flags });
+        proxy.lead_to(&node.cluster_address());
+        node.run();
+        cluster.data.push(node);
+    }
+    cluster.wait_ready();
+    let sql = cluster.connect().await;
+    create_on(&sql, "t", &["dn1", "dn2"]).await;
+
+    let primary = primary_of(&cluster, &sql, "t").await;
+    meta.make_deaf(cluster.data[primary].process_id());
+    proxies[1 - primary].silence_open_connections();
+    sql.run("INSERT INTO t VALUES ('2000-01-01', 2)").await;
+    assert_eq!(primary_of(&cluster, &sql, "t").await, 1 - primary);
+    assert_eq!(sql.rows("SELECT v FROM t ORDER BY v").await, ["1", "2"]);
+}
+
+/// Creates a hypertable with one row, whose chunk has a replica on each of the nodes.
+async fn create_on(sql: &Sql, table: &str, nodes: &[&str]) {
+    let placement = format!("replication_factor => {}, data_nodes => '{{{}}}'", nodes.len(), nodes.join(","));
+    sql.run(&format!("CREATE TABLE {table} (time timestamptz NOT NULL, v int)")).await;
+    sql.run(&format!("SELECT create_distributed_hypertable('{table}', 'time', {placement})")).await;
+    sql.run(&format!("INSERT INTO {table} VALUES ('2000-01-01', 1)")).await;
 }
 
 fn put_back(folder: &Path, files: Vec<(PathBuf, Vec<u8>)>) {
