@@ -1,5 +1,6 @@
 //! The calls for locks: on keys before rows are inserted with them, on rows before they are changed (R21).
 
+use std::collections::HashSet;
 use std::time::Duration;
 
 use meridian_engine::{Shard, Write};
@@ -90,10 +91,11 @@ impl Inner {
         transactions.into_iter().for_each(|transaction| self.locks.release(transaction));
     }
 
-    /// Releases the locks of transactions whose gateway is silent (R13).
-    pub(crate) fn unlock_silent(&self, now: Instant) {
+    /// Releases the locks of transactions whose gateway is silent (R13). A transaction with an undecided stage keeps
+    /// its locks: its commit may be on the way to the holder, and its keys would then exist twice (R21).
+    pub(crate) fn unlock_silent(&self, staged: &HashSet<TransactionId>, now: Instant) {
         let silent = self.locks.holders().into_iter().filter(|(id, since)| self.renewals.is_silent(*id, *since, now));
-        self.unlock(silent.map(|(transaction, _)| transaction).collect::<Vec<_>>());
+        self.unlock(silent.map(|(transaction, _)| transaction).filter(|id| !staged.contains(id)));
     }
 
     pub(crate) fn waits(&self) -> wire::WaitsResponse {

@@ -132,11 +132,9 @@ impl Locks {
         self.lock().presumed().clone()
     }
 
-    /// Releases the presumed locks of stages that are decided.
-    pub fn release_presumed(&self, decided: &HashSet<(ChunkId, TransactionId)>) {
-        let mut table = self.lock();
-        let open = table.presumed() - decided;
-        if table.keep_presumed(&open) {
+    /// Releases the presumed lock of a stage that is decided.
+    pub fn end_stage(&self, chunk: ChunkId, transaction: TransactionId) {
+        if self.lock().release_presumed(chunk, transaction) {
             self.released.notify_waiters();
         }
     }

@@ -114,15 +114,18 @@ impl Inner {
         self.office.check_snapshot(write.snapshot).await?;
         let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
         let has_lost_rows = portion.is_some_and(|portion| !self.portions.fill(portion, &mut write));
-        self.wait_for_rows(&write).await?;
-        if write.deleted.is_some() {
+        let lacks_locks = || call.has_locks && !self.locks.holds(write.chunk, write.transaction);
+        // Without its locks a write is a duplicate or is refused. Two duplicates would wait for each other's stages.
+        let came_without_locks = lacks_locks();
+        if write.deleted.is_some() && !came_without_locks {
+            self.wait_for_rows(&write).await?;
             self.log_outcomes(&seat.shard, &write).await?;
         }
         let _room = self.write_room(&seat, write.rows.len()).await?;
         // R17: the pass moves to the shard with the rows. It is returned only when they are durable, even if the
         // caller is gone.
         let pass = self.office.gates.enter(chunk).await?;
-        let has_lost_locks = call.has_locks && !self.locks.holds(write.chunk, write.transaction);
+        let has_lost_locks = came_without_locks || lacks_locks();
         let append = move |shard: Shard| async move {
             let _pass = pass;
             // R21: another transaction may have taken the keys since. A write that is in the log already stands.
@@ -158,12 +161,15 @@ impl Inner {
             pieces: call.pieces,
         };
         let decision = seat.shard.call(Lane::Write, |shard: Shard| async move { shard.decide(decide).await }).await?;
+        self.locks.end_stage(call.holder.chunk, call.transaction);
         Ok(wire::DecideResponse { commit: commit_of(decision) })
     }
 
     pub(crate) async fn resolve(&self, call: ResolveCall) -> Result<(), Refusal> {
         let seat = self.seat(call.version, call.chunk).await?;
-        resolve_at(&seat.shard, call.chunk, call.transaction, call.commit).await
+        resolve_at(&seat.shard, call.chunk, call.transaction, call.commit).await?;
+        self.locks.end_stage(call.chunk.chunk, call.transaction);
+        Ok(())
     }
 
     pub(crate) async fn undo(&self, call: UndoCall) -> Result<(), Refusal> {

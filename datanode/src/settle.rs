@@ -18,7 +18,7 @@ use crate::request::{ChunkRef, DecideCall, ResolveCall};
 use crate::service::{Heard, Inner, Service, outcome_of, resolve_at};
 
 /// Interval at which a node looks for abandoned transactions.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+const LOOK_EVERY: Duration = Duration::from_millis(500);
 /// Transactions that are ended concurrently.
 const AT_ONCE: usize = 16;
 /// Longest wait for another node's answer about a transaction.
@@ -48,8 +48,8 @@ impl Inner {
         stages.retain(|stage| self.is_primary_of(stage.chunk));
         let open: HashSet<_> = stages.iter().map(|stage| (stage.chunk, stage.transaction)).collect();
         first_seen.retain(|key, _| open.contains(key));
-        self.locks.release_presumed(&(&presumed - &open));
-        self.unlock_silent(now);
+        presumed.difference(&open).for_each(|(chunk, transaction)| self.locks.end_stage(*chunk, *transaction));
+        self.unlock_silent(&stages.iter().map(|stage| stage.transaction).collect(), now);
         let is_due = |stage: &OpenStage| {
             let since = *first_seen.entry((stage.chunk, stage.transaction)).or_insert(now);
             let may_lack_holder = stage.is_old && stage.holder != stage.chunk;
@@ -103,7 +103,9 @@ impl Inner {
             Heard::HolderGone => None,
         };
         info!(%transaction, %chunk, ?commit, "settled a transaction that its gateway left");
-        self.resolve_stage(chunk, transaction, commit).await
+        self.resolve_stage(chunk, transaction, commit).await?;
+        self.locks.release(transaction);
+        Ok(())
     }
 
     /// Tells a chunk of this node how a transaction ended.
@@ -120,7 +122,6 @@ impl Inner {
     /// Aborts a transaction at its holder on this node, unless the holder has already decided.
     async fn abort_here(&self, holder: ChunkId, transaction: TransactionId) -> Result<(), Refusal> {
         let (version, holder) = self.reference(holder)?;
-        info!(%transaction, holder = %holder.chunk, "aborting a transaction whose gateway is silent");
         let abort = DecideCall {
             version,
             holder,
@@ -130,7 +131,11 @@ impl Inner {
             participants: vec![],
             pieces: 0,
         };
-        self.decide(abort).await.map(drop)
+        if self.decide(abort).await?.commit == 0 {
+            info!(%transaction, holder = %holder.chunk, "aborted a transaction whose gateway is silent");
+            self.locks.release(transaction);
+        }
+        Ok(())
     }
 
     fn reference(&self, chunk: ChunkId) -> Result<(meridian_proto::CatalogVersion, ChunkRef), Refusal> {

@@ -406,3 +406,26 @@ async fn a_folder_is_refused_while_in_use_and_to_another_node() {
     lab.start_data_node().await;
     lab.stop().await;
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn changes_that_are_repeated_at_a_new_primary_do_not_wait_for_each_other() {
+    let mut lab = Lab::start(1).await;
+    let table = lab.create_table("t").await;
+    let id = lab.allocate(&table, 0).await.id;
+    let mut changes = Vec::new();
+    for sequence in [1_u8, 2] {
+        let mut change = stage(lab.write_request(id, sequence.into(), &batch(&table, 0..1, "a")).await, id.0);
+        change.deleted = Some(wire::DeletedRows { hashes: vec![sequence; 16], ..Default::default() });
+        lab.write(change.clone()).await.unwrap();
+        changes.push(wire::WriteRequest { has_locks: true, ..change });
+    }
+    lab.stop_data_node().await;
+    lab.start_data_node().await;
+    for change in changes {
+        let repeated = wire::WriteRequest { chunk: Some(lab.reference(id)), ..change };
+        assert_eq!(lab.write(repeated.clone()).await.unwrap().row_count, 1);
+        let new = lab.write(wire::WriteRequest { piece: 1, ..repeated }).await;
+        assert!(matches!(new, Err(Refusal::Aborted(_))), "{new:?}");
+    }
+    lab.stop().await;
+}

@@ -137,8 +137,10 @@ impl Transactions {
 
 /// Tells the holders of undecided transactions that the gateway is alive, until it shuts down (R13).
 async fn renew(inner: Weak<Inner>) {
+    let mut deadline = Instant::now() + RENEW_EVERY;
     loop {
-        tokio::time::sleep(RENEW_EVERY).await;
+        // The wait for a node that does not answer is part of the pause, so the other nodes' renewals stay on time.
+        tokio::time::sleep_until(deadline).await;
         let Some(inner) = inner.upgrade() else { return };
         let view = inner.cluster.catalog.current();
         let mut by_node: BTreeMap<NodeId, Vec<wire::Transaction>> = BTreeMap::new();
@@ -148,7 +150,7 @@ async fn renew(inner: Weak<Inner>) {
                 by_node.entry(route.node).or_default().push(transaction);
             }
         }
-        let deadline = Instant::now() + RENEW_EVERY;
+        deadline = Instant::now() + RENEW_EVERY;
         let renewals =
             by_node.into_iter().map(|(node, transactions)| inner.cluster.renew(node, transactions, deadline));
         for renewed in join_all(renewals).await {

@@ -152,11 +152,9 @@ impl LockTable {
         &self.presumed
     }
 
-    /// Drops the presumed locks whose stages are not in `open`. Returns whether there were any.
-    pub fn keep_presumed(&mut self, open: &HashSet<(ChunkId, TransactionId)>) -> bool {
-        let before = self.presumed.len();
-        self.presumed.retain(|stage| open.contains(stage));
-        self.presumed.len() < before
+    /// Drops the presumed lock of a stage. Returns whether there was one.
+    pub fn release_presumed(&mut self, chunk: ChunkId, transaction: TransactionId) -> bool {
+        self.presumed.remove(&(chunk, transaction))
     }
 
     pub fn note_wait(&mut self, waiter: TransactionId, holders: Vec<TransactionId>) {
@@ -241,7 +239,7 @@ mod tests {
         assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Err(vec![id(1)]));
         assert_eq!(table.acquire(CHUNK, id(1), &exclusive(&[1]), now()), Ok(()));
         assert_eq!(table.acquire(CHUNK, id(2), &shared(&[NO_KEY]), now()), Ok(()));
-        assert!(table.keep_presumed(&HashSet::new()));
+        assert!(table.release_presumed(CHUNK, id(1)));
         table.release(id(1));
         assert_eq!(table.acquire(CHUNK, id(2), &exclusive(&[1]), now()), Ok(()));
     }

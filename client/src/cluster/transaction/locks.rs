@@ -55,6 +55,8 @@ pub(super) struct Held {
     chunks: BTreeMap<ChunkId, (Instant, CatalogVersion)>,
     /// Chunks with a lock that only makes schema changes wait. Its loss is harmless: rows name their schema (R18).
     announced: BTreeSet<ChunkId>,
+    /// Chunks in which locks were asked for, with whatever answer.
+    asked: BTreeSet<ChunkId>,
     nodes: BTreeSet<NodeId>,
 }
 
@@ -108,6 +110,7 @@ impl Transaction {
         };
         self.inner.open.note_locks(self.id.sequence.0, chunk);
         // A request that fails or is canceled may have taken its locks all the same.
+        self.held.asked.insert(chunk);
         self.held.nodes.extend(self.inner.cluster.catalog.current().chunk(chunk).map(|chunk| chunk.primary));
         loop {
             let left = match wait {
@@ -286,6 +289,8 @@ pub(super) fn unlock(inner: &Arc<Inner>, id: TransactionId, held: Option<Held>) 
 pub(super) async fn unlock_now(inner: &Inner, id: TransactionId, held: Held) {
     let deadline = Instant::now() + super::UNLOCK_AFTER;
     let (view, mut nodes) = (inner.cluster.catalog.current(), held.nodes);
+    // A request may have followed a failover, taken its locks there, and then failed.
+    nodes.extend(held.asked.iter().filter_map(|chunk| view.chunk(*chunk)).map(|chunk| chunk.primary));
     nodes.retain(|node| !is_dead(&view, *node));
     let told = nodes.iter().map(|node| inner.cluster.unlock(*node, vec![wire_transaction(id)], deadline));
     for error in join_all(told).await.into_iter().filter_map(Result::err) {
