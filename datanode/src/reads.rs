@@ -115,7 +115,10 @@ impl Inner {
         questions.dedup();
         let answers: HashMap<TransactionId, Heard> = stream::iter(questions)
             .map(|(transaction, holder)| async move {
-                Ok::<_, Refusal>((transaction, self.ask_holder(transaction, holder, call.snapshot).await?))
+                Ok::<_, Refusal>((
+                    transaction,
+                    self.ask_about_stage(shard, &call.chunks, (transaction, holder), call.snapshot).await?,
+                ))
             })
             .buffer_unordered(OUTCOMES_MAX)
             .try_collect()
