@@ -4,6 +4,8 @@
 
 mod change;
 mod locks;
+
+mod ending;
 mod workspace;
 
 use std::collections::BTreeMap;
@@ -23,9 +25,10 @@ use meridian_proto::{
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::task::JoinSet;
 use tokio::time::Instant;
-use tracing::{debug, warn};
+use tracing::debug;
 pub use workspace::OwnWorkspace;
 
+use self::ending::{abort_all, resolve_all, safer_than_holder};
 use super::Cluster;
 use super::coordinator::{Coordinator, Decide, End, Piece};
 use super::data::SendError;
@@ -103,6 +106,8 @@ pub struct Transaction {
     /// The newest command that has staged a piece.
     last_command: Option<CommandId>,
     held: locks::Held,
+    /// Whether a request for the commit may have reached the holder.
+    may_be_committed: bool,
     ended: bool,
 }
 
@@ -130,6 +135,7 @@ impl Transactions {
             holder: None,
             held: locks::Held::default(),
             last_command: None,
+            may_be_committed: false,
             ended: false,
         }
     }
@@ -285,9 +291,8 @@ impl Transaction {
                 Ok(Some(commit))
             }
             End::Decide(decide) => {
-                // From here on the decision may stand even if this future is dropped. A later abort asks the holder,
-                // which answers with its decision.
-                let commit = self.inner.decide(self.id, &decide, true, Patience::statement()).await?;
+                let commit = self.ask_for_commit(&decide).await?;
+                let safer = safer_than_holder(&self.inner.cluster.catalog.current(), &decide);
                 self.ended = true;
                 self.inner.open.forget_holder(self.id.sequence.0);
                 let held = std::mem::take(&mut self.held);
@@ -295,9 +300,18 @@ impl Transaction {
                 if commit == Ts(0) {
                     return Err(CommitError::Aborted(Refusal::Aborted("by its decision holder".to_owned())));
                 }
+                self.inner.resolve_now(self.id, &safer, commit).await.map_err(CommitError::Unknown)?;
                 Ok(Some(commit))
             }
         }
+    }
+
+    /// The decision may stand even if this future is dropped. A later abort then learns it from the holder.
+    async fn ask_for_commit(&mut self, decide: &Decide) -> Result<Ts, CommitError> {
+        self.may_be_committed = true;
+        let decided = self.inner.decide(self.id, decide, true, Patience::statement()).await;
+        self.may_be_committed = !matches!(decided, Err(CommitError::Aborted(Refusal::NodeDown(_))));
+        decided
     }
 
     /// Aborts and waits for the holder's answer while its node is up. The rest is done in the background.
@@ -314,7 +328,7 @@ impl Transaction {
                 inner.open.forget_holder(id.sequence.0);
                 self.hand_on(decide, outcome, held).await;
             }
-            Err(_) => drop(tokio::spawn(abort_all(inner, id, decide, held))),
+            Err(_) => drop(tokio::spawn(abort_all(inner, id, decide, held, self.may_be_committed))),
         }
     }
 
@@ -427,7 +441,7 @@ impl Drop for Transaction {
         let held = std::mem::take(&mut self.held);
         match (self.core.abort(), tokio::runtime::Handle::try_current()) {
             (Some(decide), Ok(runtime)) => {
-                runtime.spawn(abort_all(Arc::clone(&self.inner), self.id, decide, held));
+                runtime.spawn(abort_all(Arc::clone(&self.inner), self.id, decide, held, self.may_be_committed));
             }
             // Without a runtime nothing can be sent. The stages stay undecided until their holder aborts them.
             (Some(_), Err(_)) => {}
@@ -682,59 +696,4 @@ fn is_surely_not_there(refusal: &Refusal) -> bool {
 
 fn wire_transaction(id: TransactionId) -> wire::Transaction {
     wire::Transaction { producer: id.producer.0, sequence: id.sequence.0 }
-}
-
-/// Tells the participants what the holder decided. The transaction is settled when all of them have logged it. Its
-/// locks are released at the same time, so that waiting transactions see the outcome of its rows.
-async fn resolve_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, commit: Ts, held: locks::Held) {
-    let mut held = Some(held);
-    let mut tasks = JoinSet::new();
-    for chunk in decide.participants.into_iter().filter(|chunk| *chunk != decide.holder) {
-        let inner = Arc::clone(&inner);
-        tasks.spawn(async move { (chunk, inner.resolve(id, chunk, commit).await) });
-    }
-    let mut settled = true;
-    let late = Instant::now() + UNLOCK_AFTER;
-    loop {
-        let joined = tokio::select! {
-            joined = tasks.join_next() => joined,
-            () = tokio::time::sleep_until(late), if held.is_some() => {
-                locks::unlock(&inner, id, held.take());
-                continue;
-            }
-        };
-        let Some(joined) = joined else { break };
-        match joined {
-            Ok((_, Ok(()))) => {}
-            // The participant's chunk was dropped, so it needs no outcome.
-            Ok((_, Err(error))) if matches!(error.refusal, Refusal::Conflict(_) | Refusal::Dropping(_)) => {}
-            Ok((chunk, Err(error))) => {
-                warn!(transaction = %id, %chunk, error = %error.refusal, "participant not told of the decision");
-                settled = false;
-            }
-            Err(error) => {
-                warn!(transaction = %id, %error, "participant not told of the decision");
-                settled = false;
-            }
-        }
-    }
-    locks::unlock(&inner, id, held);
-    // R10: the low-water mark stays below this transaction while a participant may still ask for its outcome.
-    if settled {
-        inner.settle(id);
-    }
-}
-
-/// Asks the holder to abort and tells the participants the answer. That may be a commit that was decided before.
-async fn abort_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, held: locks::Held) {
-    let told = inner.decide(id, &decide, false, Patience::background()).await;
-    // The renewals stop here. If the abort did not reach the holder, it aborts the transaction by itself.
-    inner.open.forget_holder(id.sequence.0);
-    match told {
-        Ok(outcome) => resolve_all(inner, id, decide, outcome, held).await,
-        // The holder's chunk was dropped. It told all participants its decisions before, so a stage that is still
-        // undecided is aborted (R14).
-        Err(CommitError::Aborted(Refusal::Conflict(_))) => resolve_all(inner, id, decide, Ts(0), held).await,
-        Err(error) => warn!(transaction = %id, %error, "abort not acknowledged; its holder will see to it"),
-    }
 }

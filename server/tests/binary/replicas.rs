@@ -195,6 +195,36 @@ async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
     assert_eq!(sql.rows("SELECT v FROM t ORDER BY v").await, ["1", "2"]);
 }
 
+#[tokio::test]
+async fn a_table_with_replicas_outlives_a_holder_without_them() {
+    let mut cluster = Cluster::start_with(1, 4, &FLAGS);
+    let (committed, failed, reader) = (cluster.connect().await, cluster.connect().await, cluster.connect().await);
+    create_on(&reader, "t", &["dn1", "dn2"]).await;
+    for (sql, node, v) in [(&committed, "dn3", 2), (&failed, "dn4", 3)] {
+        create_on(sql, node, &[node]).await;
+        sql.run("BEGIN").await;
+        for table in [node, "t"] {
+            sql.run(&format!("INSERT INTO {table} VALUES ('2000-01-01', {v}); SELECT * FROM {table}")).await;
+        }
+    }
+    // The commit can reach `t` only after its failover.
+    let primary = primary_of(&cluster, &reader, "t").await;
+    cluster.data[3].kill();
+    cluster.data[primary].kill();
+    let commit = async {
+        committed.run("COMMIT").await;
+        assert_eq!(primary_of(&cluster, &reader, "t").await, 1 - primary, "only the holder has the decision");
+    };
+    tokio::join!(commit, failed.run("ROLLBACK"));
+    cluster.data[2].kill();
+    let deadline = Instant::now() + PATIENCE;
+    while let Err(error) = reader.try_rows("SELECT v FROM t").await {
+        assert!(Instant::now() < deadline, "the rollback has not reached the table: {error:?}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+    assert_eq!(reader.rows("SELECT v FROM t ORDER BY v").await, ["1", "2"]);
+}
+
 /// Creates a hypertable with one row, whose chunk has a replica on each of the nodes.
 async fn create_on(sql: &Sql, table: &str, nodes: &[&str]) {
     let placement = format!("replication_factor => {}, data_nodes => '{{{}}}'", nodes.len(), nodes.join(","));

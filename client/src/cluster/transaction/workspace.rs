@@ -4,7 +4,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures::future::join_all;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::workspace::{Stages, WorkspaceStep};
 use meridian_proto::{CatalogVersion, NodeId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
@@ -65,7 +64,8 @@ impl Transactions {
                 inner.step(oid, WorkspaceStep::Commit(commit)).await?;
             }
             if commit != Ts(0) {
-                inner.resolve_now(transaction, &decide, commit).await?;
+                let others: Vec<_> = decide.participants.into_iter().filter(|chunk| *chunk != holder).collect();
+                inner.resolve_now(transaction, &others, commit).await?;
             }
         }
         inner.step(oid, WorkspaceStep::Close { is_resolved: workspace.stages.is_some() }).await.map(drop)
@@ -142,7 +142,7 @@ impl Transaction {
         self.inner.step(oid, WorkspaceStep::Prepare { commands, stages }).await.map_err(not_applied)?;
         // R16: a reader whose view lacks the prepared workspace has an older snapshot, and must not see the rows.
         decide.floor = decide.floor.max(self.inner.cluster.meta.timestamp(deadline()).await?.0);
-        let commit = self.inner.decide(self.id, &decide, true, Patience::statement()).await?;
+        let commit = self.ask_for_commit(&decide).await?;
         if commit == Ts(0) {
             return Err(Refusal::Aborted("by its decision holder".to_owned()));
         }
@@ -180,15 +180,6 @@ impl Inner {
             }
         }
         Ok(false)
-    }
-
-    /// Returns once every participant has logged the commit, or was dropped.
-    async fn resolve_now(&self, id: TransactionId, decide: &Decide, commit: Ts) -> Result<(), Refusal> {
-        let others = decide.participants.iter().filter(|chunk| **chunk != decide.holder);
-        let told = tokio::time::timeout_at(deadline(), join_all(others.map(|chunk| self.resolve(id, *chunk, commit))));
-        let told = told.await.map_err(|_| Refusal::Unavailable("a participant does not answer".to_owned()))?;
-        let mut refusals = told.into_iter().filter_map(Result::err).map(|error| error.refusal);
-        refusals.find(|refusal| !matches!(refusal, Refusal::Conflict(_) | Refusal::Dropping(_))).map_or(Ok(()), Err)
     }
 }
 

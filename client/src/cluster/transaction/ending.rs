@@ -1,0 +1,116 @@
+//! Brings the end of a transaction to its participants. The holder is the first chunk written, so it may have fewer
+//! replicas than they have. Its loss must neither take their acknowledged rows nor block them after a rollback (R11).
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::{join, join_all};
+use meridian_proto::{ChunkId, Refusal, TransactionId, Ts};
+use tokio::task::JoinSet;
+use tokio::time::Instant;
+use tracing::warn;
+
+use super::{CommitError, Inner, Patience, UNLOCK_AFTER, WRITE_TIMEOUT, locks};
+use crate::cluster::coordinator::Decide;
+use crate::cluster::view::CatalogView;
+
+/// Longest wait for the holder before the other participants hear of a rollback.
+const HOLDER_WAIT: Duration = Duration::from_secs(1);
+
+/// The participants that may survive the loss of the holder, because more of their replicas are in sync.
+pub(super) fn safer_than_holder(view: &CatalogView, decide: &Decide) -> Vec<ChunkId> {
+    let replica_count = |id: ChunkId| view.chunk(id).map_or(0, |chunk| chunk.in_sync.len());
+    let of_holder = replica_count(decide.holder);
+    decide.participants.iter().copied().filter(|id| replica_count(*id) > of_holder).collect()
+}
+
+/// Tells the participants what the holder decided. The transaction is settled when all of them have logged it.
+pub(super) async fn resolve_all(inner: Arc<Inner>, id: TransactionId, decide: Decide, commit: Ts, held: locks::Held) {
+    // R10: the low-water mark stays below this transaction while a participant may still ask for its outcome.
+    if tell_participants(&inner, id, &decide, commit, held).await {
+        inner.settle(id);
+    }
+}
+
+/// Returns whether all participants have logged the outcome. The locks are released then, so that waiting transactions
+/// see the outcome of the rows.
+async fn tell_participants(
+    inner: &Arc<Inner>,
+    id: TransactionId,
+    decide: &Decide,
+    commit: Ts,
+    held: locks::Held,
+) -> bool {
+    let mut held = Some(held);
+    let mut tasks = JoinSet::new();
+    for chunk in decide.participants.iter().copied().filter(|chunk| *chunk != decide.holder) {
+        let inner = Arc::clone(inner);
+        tasks.spawn(async move { (chunk, inner.resolve(id, chunk, commit).await) });
+    }
+    let mut settled = true;
+    let late = Instant::now() + UNLOCK_AFTER;
+    loop {
+        let joined = tokio::select! {
+            joined = tasks.join_next() => joined,
+            () = tokio::time::sleep_until(late), if held.is_some() => {
+                locks::unlock(inner, id, held.take());
+                continue;
+            }
+        };
+        let Some(joined) = joined else { break };
+        match joined {
+            Ok((_, Ok(()))) => {}
+            // The participant's chunk was dropped, so it needs no outcome.
+            Ok((_, Err(error))) if matches!(error.refusal, Refusal::Conflict(_) | Refusal::Dropping(_)) => {}
+            Ok((chunk, Err(error))) => {
+                warn!(transaction = %id, %chunk, error = %error.refusal, "participant not told of the decision");
+                settled = false;
+            }
+            Err(error) => {
+                warn!(transaction = %id, %error, "participant not told of the decision");
+                settled = false;
+            }
+        }
+    }
+    locks::unlock(inner, id, held);
+    settled
+}
+
+/// Asks the holder to abort and tells the participants the answer. That may be a commit that was decided before.
+pub(super) async fn abort_all(
+    inner: Arc<Inner>,
+    id: TransactionId,
+    decide: Decide,
+    mut held: locks::Held,
+    may_be_committed: bool,
+) {
+    let told = {
+        let mut asked = std::pin::pin!(inner.decide(id, &decide, false, Patience::background()));
+        match tokio::time::timeout(HOLDER_WAIT, &mut asked).await {
+            Ok(told) => told,
+            Err(_) if may_be_committed => asked.await,
+            // Only this gateway can ask for a commit, so the holder's answer is sure to be an abort.
+            Err(_) => join(asked, tell_participants(&inner, id, &decide, Ts(0), std::mem::take(&mut held))).await.0,
+        }
+    };
+    // The renewals stop here. If the abort did not reach the holder, it aborts the transaction by itself.
+    inner.open.forget_holder(id.sequence.0);
+    match told {
+        Ok(outcome) => resolve_all(inner, id, decide, outcome, held).await,
+        // The holder's chunk was dropped. It told all participants its decisions before, so a stage that is still
+        // undecided is aborted (R14).
+        Err(CommitError::Aborted(Refusal::Conflict(_))) => resolve_all(inner, id, decide, Ts(0), held).await,
+        Err(error) => warn!(transaction = %id, %error, "abort not acknowledged; its holder will see to it"),
+    }
+}
+
+impl Inner {
+    /// Returns once each of the participants has logged the commit, or was dropped.
+    pub(super) async fn resolve_now(&self, id: TransactionId, chunks: &[ChunkId], commit: Ts) -> Result<(), Refusal> {
+        let told =
+            tokio::time::timeout(WRITE_TIMEOUT, join_all(chunks.iter().map(|chunk| self.resolve(id, *chunk, commit))));
+        let told = told.await.map_err(|_| Refusal::Unavailable("a participant does not answer".to_owned()))?;
+        let mut refusals = told.into_iter().filter_map(Result::err).map(|error| error.refusal);
+        refusals.find(|refusal| !matches!(refusal, Refusal::Conflict(_) | Refusal::Dropping(_))).map_or(Ok(()), Err)
+    }
+}
