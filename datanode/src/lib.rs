@@ -27,6 +27,7 @@ mod seal;
 mod upkeep;
 mod portions;
 mod service;
+mod outcomes;
 mod reads;
 mod changes;
 mod lock_calls;
@@ -36,7 +37,6 @@ mod retire;
 mod orders;
 mod probe;
 mod node;
-mod outcomes;
 mod set_aside;
 mod settle;
 

@@ -67,8 +67,10 @@ async fn until_resolved(shard: &ShardHandle<Shard>, chunks: &[ChunkRef], id: Tra
     loop {
         tokio::time::sleep(LOOK_EVERY).await;
         let chunks = chunks.to_vec();
-        let is_staged =
-            move |shard: Shard| async move { Ok(chunks.iter().any(|of| shard.stages_of(of.chunk).contains(&id))) };
+        let is_staged = move |shard: Shard| async move {
+            // A replica that is being replaced by a copy may get the stage back.
+            Ok(chunks.iter().any(|of| shard.role(of.chunk).is_none() || shard.stages_of(of.chunk).contains(&id)))
+        };
         if !shard.call(Lane::Write, is_staged).await? {
             return Ok(());
         }

@@ -115,10 +115,8 @@ impl Inner {
         questions.dedup();
         let answers: HashMap<TransactionId, Heard> = stream::iter(questions)
             .map(|(transaction, holder)| async move {
-                Ok::<_, Refusal>((
-                    transaction,
-                    self.ask_about_stage(shard, &call.chunks, (transaction, holder), call.snapshot).await?,
-                ))
+                let heard = self.ask_about_stage(shard, &call.chunks, (transaction, holder), call.snapshot).await?;
+                Ok::<_, Refusal>((transaction, heard))
             })
             .buffer_unordered(OUTCOMES_MAX)
             .try_collect()

@@ -217,12 +217,7 @@ async fn a_table_with_replicas_outlives_a_holder_without_them() {
     };
     tokio::join!(commit, failed.run("ROLLBACK"));
     cluster.data[2].kill();
-    let deadline = Instant::now() + PATIENCE;
-    while let Err(error) = reader.try_rows("SELECT v FROM t").await {
-        assert!(Instant::now() < deadline, "the rollback has not reached the table: {error:?}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
-    assert_eq!(reader.rows("SELECT v FROM t ORDER BY v").await, ["1", "2"]);
+    reader.wait_for("SELECT v FROM t ORDER BY v", &["1", "2"]).await;
 }
 
 /// Creates a hypertable with one row, whose chunk has a replica on each of the nodes.

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::workspace::{Stages, WorkspaceStep};
-use meridian_proto::{CatalogVersion, NodeId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, NodeId, Refusal, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 

@@ -127,7 +127,11 @@ impl Node {
 
     pub async fn lock(self: Rc<Self>, route: Route, transaction: TransactionId, key: u8) -> Result<u64, Refusal> {
         let lock = |Chunk { replica, locks, .. }: &mut Chunk| {
-            locks.table.keep_presumed(&replica.stages().map(|(open, _)| (route.chunk, open)).collect());
+            for (chunk, presumed) in locks.table.presumed().clone() {
+                if !replica.state().stages.contains_key(&presumed) {
+                    locks.table.release_presumed(chunk, presumed);
+                }
+            }
             let wanted = Wanted { exclusive: vec![key.into()], ..Wanted::default() };
             if locks.table.acquire(route.chunk, transaction, &wanted, now()).is_err() {
                 self.cluster().count("lock waits");
