@@ -31,6 +31,8 @@ pub(crate) const PUBLIC: &str = "public";
 pub(crate) struct Overlay {
     pub created: Vec<TableId>,
     pub dropped: Vec<TableId>,
+    /// Empty hypertables that get other slots at the commit.
+    pub repartitioned: Vec<TableId>,
     /// Sequences, views, types and schemas that the transaction created or changed.
     pub objects: Vec<Arc<Object>>,
     pub dropped_objects: Vec<u32>,

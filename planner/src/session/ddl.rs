@@ -64,6 +64,10 @@ impl StatementCatalog {
             let message = format!("table \"{}\" takes no rows until create_hypertable is committed", table.name);
             return Err(SqlError::unsupported(message).with_hint("COMMIT first, or pass migrate_data => true."));
         }
+        if self.overlay.repartitioned.contains(&table.id) {
+            let message = format!("table \"{}\" takes no rows until its new partitions are committed", table.name);
+            return Err(SqlError::unsupported(message).with_hint("COMMIT first."));
+        }
         Ok(table)
     }
 

@@ -77,6 +77,7 @@ impl Session {
         };
         let change = DimensionChange::Space(dimensions.iter().filter_map(hashed).collect());
         if !self.open_mut()?.overlay.created.contains(&table.id) {
+            self.open_mut()?.overlay.repartitioned.push(table.id);
             return self.keep(command(table, change, vec![]));
         }
         let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);

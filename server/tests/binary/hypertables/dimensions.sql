@@ -12,6 +12,9 @@ SELECT add_dimension('m', 'note', 2);
 --> error TS103
 BEGIN;
 SELECT add_dimension('m', 'site', chunk_time_interval => 5);
+SELECT add_dimension('m', 'host', 2);
+INSERT INTO m VALUES (1, now(), 1, 1);
+--> error 0A000
 ROLLBACK;
 BEGIN;
 SELECT add_dimension('m', by_hash('host', 2));
@@ -46,6 +49,18 @@ SELECT column_name, dimension_type, time_interval, num_partitions FROM timescale
 ALTER TABLE m DROP COLUMN seen;
 --> error 0A000
 
+BEGIN;
+DROP TABLE _timescaledb_internal._hyper_1_1_chunk;
+ROLLBACK;
+CREATE ROLE guest;
+SET ROLE guest;
+DROP TABLE _timescaledb_internal._hyper_1_1_chunk;
+--> error 42501
+RESET ROLE;
+DROP TABLE _timescaledb_internal._hyper_1_1_chunk, _timescaledb_internal._hyper_1_2_chunk;
+SELECT min(time), count(*) FROM m;
+--> 11|20
+
 -- A dump creates the table from its options.
 SELECT reloptions[4], reloptions[5] FROM pg_class WHERE relname = 'm';
 --> timescaledb.hash_partitions=host 7, site 1|timescaledb.range_partitions=seen 172800000000
@@ -66,7 +81,7 @@ SELECT create_hypertable('raw', 'time', 'host', 2);
 CREATE MATERIALIZED VIEW hours WITH (timescaledb.continuous) AS
     SELECT time_bucket('1 hour', time) AS hour, host, count(*) AS n FROM raw GROUP BY 1, 2 WITH NO DATA;
 COMMIT;
-INSERT INTO raw SELECT '2024-01-01', generate_series(1, 20);
+INSERT INTO raw SELECT '2024-01-01', n FROM generate_series(1, 20) n;
 CALL refresh_continuous_aggregate('hours', NULL, NULL);
 CREATE MATERIALIZED VIEW days WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', hour), sum(n) FROM hours GROUP BY 1;
 SELECT replication_factor, count(DISTINCT table_name) FROM meridian_information.placement GROUP BY 1;
