@@ -108,10 +108,8 @@ fn of_last_value(types: &[DataType]) -> Option<Vec<DataType>> {
         _ => return None,
     };
     let is_exact = |given: &DataType| given.is_decimal() || *given == UNLIMITED;
-    // The average of integers or numerics is typed as a float until the planner has made it a numeric.
-    let may_be_exact = is_exact(value) || *value == DataType::Float64;
     let fits = |previous: &DataType| {
-        previous == value || is_text(previous) || value.is_null() || (is_exact(previous) && may_be_exact)
+        previous == value || is_text(previous) || value.is_null() || (is_exact(previous) && is_exact(value))
     };
     let is_flag = |flag: &DataType| flag.is_null() || *flag == DataType::Boolean;
     let is_known = rest.first().is_none_or(fits) && rest.get(1).is_none_or(is_flag);

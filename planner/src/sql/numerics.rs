@@ -317,6 +317,10 @@ pub(super) fn rewrite_function(function: &mut ScalarFunction, schema: &DFSchema)
     match (function.func.name(), function.args.as_mut_slice()) {
         ("abs", [number]) => return Ok(Replaced::Whole(call("numeric_absolute", vec![take(number)]))),
         ("nullif", [value, other]) => return Ok(Replaced::Whole(null_if(take(value), take(other), schema))),
+        ("locf", [value, before, ..]) if types[0] != types[1] && types[..2].iter().all(is_exact) => {
+            let limited = if is_unlimited(&types[0]) { before } else { value };
+            *limited = value_of(take(limited));
+        }
         ("coalesce" | "greatest" | "least" | "make_array", arguments) => {
             return Ok(if bring_together(arguments, schema) { Replaced::Arguments } else { Replaced::Nothing });
         }

@@ -356,6 +356,9 @@ impl Task {
             Policy::Refresh => Work::of_window(&table, config, catalog)?,
             Policy::Reorder => Work::Nothing,
         };
+        // Stored configurations are compared as texts.
+        let mut config = config.clone();
+        config.sort_all_objects();
         Ok(Self { policy, table, work, config: config.to_string() })
     }
 

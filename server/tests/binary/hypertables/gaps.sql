@@ -8,7 +8,7 @@ SELECT host, time_bucket_gapfill(10, time), avg(v), locf(avg(v)), locf(avg(v), t
 --> b|0|1|1|1|1; b|10|-|1|1|-; b|20|-|-|1|-; b|30|-|-|1|-
 
 -- The shards apply HAVING before they fill, and constants stand for values outside of the range.
-SELECT host, time_bucket_gapfill(10, time), count(DISTINCT v), locf(max(v), -1), interpolate(max(v), (-10, 2.0::float8))
+SELECT host, time_bucket_gapfill(10, time), count(DISTINCT v), locf(max(v), -1::float8), interpolate(max(v), (-10, 2.0::float8))
     FROM g WHERE time >= 0 AND time < 40 GROUP BY 1, 2 HAVING max(v) <> 2 ORDER BY 1, 2 LIMIT 6;
 --> a|0|-|-1|3; a|10|-|-1|4; a|20|-|-1|5; a|30|1|6|6; b|0|1|1|1; b|10|-|1|-
 
