@@ -5,6 +5,7 @@ mod array_query;
 mod calls;
 mod defined;
 mod distinct_on;
+mod drops;
 mod gaps;
 mod gathered;
 mod groups;
@@ -94,6 +95,7 @@ impl VisitorMut for Rewriter {
     type Break = Box<SqlError>;
 
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Self::Break> {
+        flow(drops::check_query(query))?;
         volatile::materialize(query);
         flow(values::select_rows(query).and_then(|()| sorted_names::rename_inner(query)))
     }

@@ -24,6 +24,13 @@ SELECT start FROM chunks WHERE is_compressed ORDER BY 1;
 SELECT CASE WHEN count > 100 THEN set_chunk_time_interval('m', 5) END FROM state;
 SELECT DISTINCT integer_interval FROM timescaledb_information.dimensions;
 --> 10
+SELECT CASE WHEN count > 100 THEN (SELECT count(*) FROM drop_chunks('m', 60)) END FROM state;
+--> error 0A000
+SELECT * FROM drop_chunks('m', 60) WHERE (SELECT count > 100 FROM state);
+--> error 0A000
+SELECT start, drop_chunks('m', start) FROM chunks ORDER BY start LIMIT 1;
+--> error 0A000
+SELECT drop_chunks('m', start) FROM (SELECT start FROM chunks ORDER BY start LIMIT 1) oldest;
 
 -- drop_chunks is a part of its transaction.
 BEGIN;
@@ -39,7 +46,7 @@ DO $$ BEGIN CALL move_out(true); EXCEPTION WHEN assert_failure THEN END $$;
 TABLE state;
 --> 12|12|6
 CALL move_out(false);
-SELECT *, (SELECT count(*) FROM archive) FROM state;
+SELECT *, (SELECT count(*) FROM archive) AS moved FROM state;
 --> 10|10|5|2
 
 -- Rows that are written after the drop stay, also with the keys of dropped rows.
