@@ -55,7 +55,7 @@ impl Session {
 }
 
 /// Whether a parameter decides what the session may do.
-fn is_role(name: &str) -> bool {
+pub(super) fn is_role(name: &str) -> bool {
     ["role", "session_authorization"].iter().any(|role| name.eq_ignore_ascii_case(role))
 }
 

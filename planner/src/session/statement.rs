@@ -6,7 +6,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::columns::{column, text_column};
-use super::parameter::{show_all_columns, show_columns};
+use super::parameter::{is_role, show_all_columns, show_columns};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::system::EXTENSION;
@@ -81,7 +81,13 @@ impl Session {
                 self.set_modes(*modes, *session)?;
                 Ok(Outcome::Done { tag: "SET".to_owned() })
             }
-            Statement::Set { name, value, local } => self.set(name, value, *local),
+            Statement::Set { name, value, local } => {
+                // This node's catalog may lag behind an acknowledged CREATE ROLE or REVOKE.
+                if is_role(name) {
+                    Box::pin(self.describing_catalog(true)).await?;
+                }
+                self.set(name, value, *local)
+            }
             Statement::Show { name } => self.show(name),
             Statement::ShowAll => self.show_all(),
             Statement::Vacuum { tag, queries } => self.vacuum(tag, queries).await,
