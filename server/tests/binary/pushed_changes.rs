@@ -5,7 +5,8 @@ use crate::common::{Cluster, Postgres, Proxy, Sql, Twins};
 const SCHEMA: &str = "
     CREATE TYPE mood AS ENUM ('bad', 'good');
     CREATE TABLE m (time int NOT NULL, device text, v int NOT NULL DEFAULT 7 CHECK (v >= 0), tag varchar(3),
-        at time(1), mood mood, list int[], twice bigint GENERATED ALWAYS AS (v * 2) STORED);
+        at time(1), mood mood, list int[], twice bigint GENERATED ALWAYS AS (coalesce(v, 0) * 2) STORED,
+        CHECK (coalesce(tag, device) <> ''));
     CREATE TABLE o (device text, factor int);
     CREATE TABLE parent (id int PRIMARY KEY, v int);
     CREATE TABLE keyed (id int PRIMARY KEY, parent int REFERENCES parent, v int)";

@@ -11,6 +11,7 @@ use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::physical_plan::ExecutionPlan;
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_proto::rows::batch_bytes;
 use meridian_proto::{CommandId, TableId, Ts};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -141,7 +142,7 @@ impl Session {
         self.take_back(Some(loan)).await;
         let (batches, memory) = collected.ok_or_else(|| SqlError::new("XX000", "the task of a statement ended"))??;
         let release = move |batch: RecordBatch| {
-            memory.shrink(bytes_of(&batch));
+            memory.shrink(batch_bytes(&batch));
             Ok(batch)
         };
         Ok(stream::iter(batches).map(release).boxed())
@@ -201,15 +202,10 @@ impl Session {
 pub(super) async fn collect(mut rows: RowStream, memory: &MemoryReservation) -> Result<Vec<RecordBatch>, SqlError> {
     let mut batches = Vec::new();
     while let Some(batch) = rows.try_next().await? {
-        memory.try_grow(bytes_of(&batch))?;
+        memory.try_grow(batch_bytes(&batch))?;
         batches.push(batch);
     }
     Ok(batches)
-}
-
-/// The size of a batch's own rows. Its buffers may be shared with others.
-pub(super) fn bytes_of(batch: &RecordBatch) -> usize {
-    batch.columns().iter().filter_map(|column| column.to_data().get_slice_memory_size().ok()).sum()
 }
 
 impl StatementCatalog {

@@ -10,10 +10,10 @@ use datafusion::common::utils::SingleRowListArrayBuilder;
 use futures::future::BoxFuture;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Trigger, TriggerEvent};
+use meridian_proto::rows::batch_bytes;
 use meridian_proto::{SqlType, TableId};
 
 use super::frame::{Frame, Record, Value, Variable};
-use super::host::bytes_of;
 use super::invoke::joined;
 use super::state::Firing;
 use crate::error::SqlError;
@@ -96,7 +96,7 @@ impl Firing {
 
     fn note(&mut self, table: &Arc<Table>, gone: &RecordBatch, come: &RecordBatch) {
         if !self.triggers(table, event_of(gone, come), false, true).is_empty() {
-            self.queued_bytes += bytes_of(gone) + bytes_of(come);
+            self.queued_bytes += batch_bytes(gone) + batch_bytes(come);
             self.queue.push((Arc::clone(table), gone.clone(), come.clone()));
         }
     }
