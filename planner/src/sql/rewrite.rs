@@ -890,8 +890,8 @@ mod tests {
             assert_eq!(text.replace(HIDDEN, "%"), expected, "{sql}");
         };
         check(
-            "SELECT c FROM public.Show_Chunks('t', newer_than => a) c",
-            "SELECT c FROM show_chunks('t', NULL, a, NULL, NULL) c (c)",
+            "SELECT c FROM public.Show_Chunks('t', newer_than => '5') c",
+            "SELECT c FROM show_chunks('t', NULL, '5', NULL, NULL) c (c)",
         );
         check(
             "SELECT compress_chunk(show_chunks('t'), if_not_compressed => true)",
