@@ -10,6 +10,7 @@ use datafusion::execution::runtime_env::RuntimeEnv;
 use datafusion::logical_expr::{AggregateUDF, ScalarUDF};
 use datafusion::prelude::SessionConfig;
 
+use crate::fit_numeric::FIT_NUMERIC;
 use crate::only_one::ONLY_ONE;
 
 struct Functions {
@@ -21,7 +22,10 @@ struct Functions {
 static FUNCTIONS: LazyLock<Functions> = LazyLock::new(|| {
     let mut functions = Functions { scalar: HashMap::new(), aggregate: HashMap::new() };
     let scalar = SessionStateDefaults::default_scalar_functions().into_iter();
-    for function in scalar.chain(meridian_hyperfunctions::scalar_functions()).chain([Arc::clone(&ONLY_ONE)]) {
+    for function in scalar
+        .chain(meridian_hyperfunctions::scalar_functions())
+        .chain([Arc::clone(&ONLY_ONE), Arc::clone(&FIT_NUMERIC)])
+    {
         for alias in function.aliases() {
             functions.scalar.insert(alias.clone(), Arc::clone(&function));
         }

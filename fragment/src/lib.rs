@@ -17,6 +17,7 @@ mod trace;
 mod buckets;
 mod first_rows;
 pub mod only_one;
+mod fit_numeric;
 mod broadcast;
 pub mod gap_fill;
 mod functions;
@@ -36,6 +37,7 @@ pub use buckets::{BucketAggregateExec, KeyPredicate, any_of, key_predicate, row_
 pub use choose::choose_leaf;
 pub use codec::{decode, encode};
 pub use first_rows::{FirstRowsExec, FirstRowsMode, KeySort};
+pub use fit_numeric::FIT_NUMERIC;
 pub use functions::{is_known_aggregate, is_known_scalar};
 pub use leaf::{BucketStates, ChunkScanExec, ChunkSource, leaf_of, task_context};
 pub use memory_pool::OperatorPool;

@@ -35,6 +35,7 @@ pub(crate) mod gap_fill;
 pub(crate) mod rules;
 
 pub(crate) mod look_up;
+mod shippable;
 pub(crate) mod broadcast;
 pub(crate) mod rounds;
 

@@ -19,6 +19,7 @@ use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, Want};
 
 use super::remote_scan::RemoteScanExec;
 use super::rules::push_down::for_shards;
+use super::shippable::shippable;
 
 /// Most broadcast rows on which a join's filter is tried for one row. A shard notices a cancellation between batches.
 const CANDIDATES_MAX: usize = 1024;
@@ -75,6 +76,10 @@ impl<'a> Cut<'a> {
         if Arc::ptr_eq(&below, input) {
             return Some(Arc::clone(plan));
         }
+        if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
+            return project(&below, projection.expr().iter().map(|of| Arc::clone(&of.expr)).collect(), &names_of(plan))
+                .ok();
+        }
         let options = ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute);
         for_shards(plan).ok()?.replace_children(vec![below], options).ok()
     }
@@ -113,8 +118,7 @@ impl<'a> Cut<'a> {
         let joined = BroadcastJoinExec::try_new(input, RecordBatch::new_empty(other.schema()), on).ok()?;
         self.sides.push(other);
         let joined = select_by_mark(Arc::new(joined), kind)?;
-        let names: Vec<String> = plan.schema().fields().iter().map(|field| field.name().clone()).collect();
-        project(&joined, columns.iter().map(|of| column(&joined, position(of))).collect(), &names).ok()
+        project(&joined, columns.iter().map(|of| column(&joined, position(of))).collect(), &names_of(plan)).ok()
     }
 }
 
@@ -202,12 +206,17 @@ fn source_of(plan: &Plan, position: usize) -> Option<usize> {
     }
 }
 
+fn names_of(plan: &Plan) -> Vec<String> {
+    plan.schema().fields().iter().map(|field| field.name().clone()).collect()
+}
+
 pub(crate) fn column(plan: &Plan, position: usize) -> Expression {
     Arc::new(Column::new(plan.schema().field(position).name(), position))
 }
 
-/// A projection. Columns beyond `names` are numbered.
+/// A projection for shards. Columns beyond `names` are numbered.
 pub(crate) fn project(input: &Plan, values: Vec<Expression>, names: &[String]) -> Result<Plan> {
     let names = names.iter().cloned().chain((names.len()..).map(|position| format!("meridian.{position}")));
+    let values = values.into_iter().map(|value| shippable(value, &input.schema())).collect::<Result<Vec<_>>>()?;
     Ok(Arc::new(ProjectionExec::try_new(values.into_iter().zip(names), Arc::clone(input))?))
 }

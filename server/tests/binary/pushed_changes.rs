@@ -9,7 +9,7 @@ const SCHEMA: &str = "
         CHECK (coalesce(tag, device) <> ''));
     CREATE TABLE o (device text, factor int);
     CREATE TABLE parent (id int PRIMARY KEY, v int);
-    CREATE TABLE keyed (id int PRIMARY KEY, parent int REFERENCES parent, v int)";
+    CREATE TABLE keyed (id int PRIMARY KEY, parent int REFERENCES parent, v int, price numeric(6, 2) DEFAULT 0.05)";
 const ROWS: &str = "
     INSERT INTO m SELECT t / 2, 'd' || t / 2 % 3, t / 2 FROM generate_series(0, 59) t;
     INSERT INTO o VALUES ('d0', 10), ('d1', 20), ('d1', 20), (NULL, 4);

@@ -20,6 +20,8 @@ DELETE FROM m WHERE time = (SELECT max(time) FROM m) RETURNING v + 1; -- data no
 DELETE FROM m USING o WHERE time BETWEEN factor AND factor + 1; -- data nodes
 DELETE FROM m USING o, keyed WHERE time < factor AND keyed.id = factor - time + 4;
 UPDATE keyed SET v = id WHERE id < 3; -- data nodes
+UPDATE keyed SET price = price / nullif(id - 3, 0), v = (SELECT avg(factor) FROM o); -- data nodes
+UPDATE keyed SET price = 19999.99 / id WHERE id = 2; -- data nodes
 DELETE FROM keyed WHERE id IN (SELECT factor FROM o); -- data nodes
 UPDATE parent SET v = 1; -- data nodes
 UPDATE m SET time = time + 10 WHERE v = 4; -- a partitioning column is set

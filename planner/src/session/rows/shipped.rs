@@ -3,12 +3,11 @@
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{Transformed, TreeNode};
 use datafusion::common::{DFSchema, ScalarValue};
 use datafusion::execution::{FunctionRegistry, SessionState};
 use datafusion::logical_expr::{Expr, ident, lit, when};
 use datafusion::physical_expr::expressions::{self, is_not_null};
-use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr, conjunction};
+use datafusion::physical_expr::{PhysicalExpr, conjunction};
 use datafusion::physical_plan::ExecutionPlan;
 use meridian_hyperfunctions::modifiers::round_time;
 use meridian_hyperfunctions::texts::cast_text;
@@ -21,7 +20,6 @@ use super::{RowMaker, Source, fit};
 use crate::error::SqlError;
 use crate::exec::broadcast::{column, project};
 use crate::session::copy_condition::loose_columns;
-use crate::sql::functions::coalesce::coalesce;
 
 type Plan = Arc<dyn ExecutionPlan>;
 type Expression = Arc<dyn PhysicalExpr>;
@@ -92,26 +90,10 @@ impl Draft<'_> {
     fn set(&mut self, values: &[(usize, Expression)]) -> Result<(), SqlError> {
         if !values.is_empty() {
             let mut all: Vec<_> = (0..self.plan.schema().fields().len()).map(|at| column(&self.plan, at)).collect();
-            for (position, value) in values {
-                all[*position] = self.for_shards(Arc::clone(value))?;
-            }
+            values.iter().for_each(|(position, value)| all[*position] = Arc::clone(value));
             self.plan = project(&self.plan, all, &self.names)?;
         }
         Ok(())
-    }
-
-    /// Replaces our COALESCE by DataFusion's, which shards know. In a query the optimizer has made it a CASE.
-    fn for_shards(&self, expr: Expression) -> Result<Expression, SqlError> {
-        let replaced = expr.transform_up(|expr| match expr.downcast_ref::<ScalarFunctionExpr>() {
-            Some(call) if *call.fun() == coalesce() => {
-                let (known, options) =
-                    (datafusion::functions::core::coalesce(), Arc::clone(self.state.config_options()));
-                let call = ScalarFunctionExpr::try_new(known, call.args().to_vec(), &self.plan.schema(), options)?;
-                Ok(Transformed::yes(Arc::new(call) as Expression))
-            }
-            _ => Ok(Transformed::no(expr)),
-        });
-        Ok(replaced?.data)
     }
 
     /// Rounds and trims new values as [`fit`] does. A text that is too long stays as it is.
@@ -154,8 +136,6 @@ impl Draft<'_> {
                 conditions.push(is_not_null(column(&self.plan, *position))?);
             }
         }
-        self.for_shards(conjunction(
-            conditions.into_iter().chain(self.maker.checks.iter().map(|of| Arc::clone(&of.condition))),
-        ))
+        Ok(conjunction(conditions.into_iter().chain(self.maker.checks.iter().map(|of| Arc::clone(&of.condition)))))
     }
 }
