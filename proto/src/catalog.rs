@@ -234,7 +234,7 @@ pub struct Node {
     pub standing: Standing,
 }
 
-/// What placement knows of a data node, apart from whether it is alive.
+/// The properties of a data node that guide placement, apart from whether it is alive.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Standing {
     /// Label of the nodes that may fail together; empty if there is none.

@@ -27,7 +27,7 @@ const STEPS_MAX: usize = 4096;
 /// Chunks by which the nodes of a table without a space key may always differ. Gaps in time cause such differences.
 const UNEVEN_CHUNKS_MAX: usize = 2;
 
-/// What the leader knows from heartbeats alone.
+/// Facts that heartbeats bring to the leader, and that the catalog does not hold.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Heard {
     /// The ends of the logs of suspects, with the epochs in which they were reported (R27).

@@ -285,7 +285,29 @@ fn unplanned_subquery() -> SqlError {
         .with_hint("Join the tables, or compare the outer query's columns with = in the subquery's WHERE.")
 }
 
+/// A part of DataFusion's message, with PostgreSQL's SQLSTATE and message for it.
+const FIXED_MESSAGES: [(&str, &str, &str); 7] = [
+    ("Cannot access field at argument", "42703", "a column of that name does not exist in a value that is no row"),
+    ("Aggregate function calls cannot be nested", "42803", "aggregate function calls cannot be nested"),
+    ("SELECT * with no tables", "42601", "SELECT * with no tables specified is not valid"),
+    (
+        "expressions must appear in select list",
+        "42P10",
+        "for SELECT DISTINCT, ORDER BY expressions must appear in select list",
+    ),
+    (
+        "SELECT DISTINCT ON expressions must match",
+        "42P10",
+        "SELECT DISTINCT ON expressions must match initial ORDER BY expressions",
+    ),
+    ("LIMIT must be >=", "2201W", "LIMIT must not be negative"),
+    ("OFFSET must be >=", "2201X", "OFFSET must not be negative"),
+];
+
 fn other_plan_error(message: &str) -> SqlError {
+    if let Some((_, sqlstate, text)) = FIXED_MESSAGES.iter().find(|(part, ..)| message.contains(part)) {
+        return SqlError::new(sqlstate, *text);
+    }
     let text = first_line(message);
     if message.contains("Ambiguous reference") {
         let column = text.rsplit(' ').next().unwrap_or_default().replace('"', "");
@@ -309,24 +331,9 @@ fn other_plan_error(message: &str) -> SqlError {
         let (columns, names) = names.split_once(" columns but only ").unwrap_or((names, ""));
         return SqlError::new("42P10", format!("table has {columns} columns available but {names} columns specified"));
     }
-    if message.contains("Cannot access field at argument") {
-        return SqlError::new("42703", "a column of that name does not exist in a value that is no row");
-    }
-    if message.contains("Aggregate function calls cannot be nested") {
-        return SqlError::new("42803", "aggregate function calls cannot be nested");
-    }
     if message.contains("Cannot find column with position") {
         let position = between(message, "with position ", " in").unwrap_or_default();
         return SqlError::new("42P10", format!("position {position} is not in select list"));
-    }
-    if message.contains("SELECT * with no tables") {
-        return SqlError::new("42601", "SELECT * with no tables specified is not valid");
-    }
-    if message.contains("expressions must appear in select list") {
-        return SqlError::new("42P10", "for SELECT DISTINCT, ORDER BY expressions must appear in select list");
-    }
-    if message.contains("SELECT DISTINCT ON expressions must match") {
-        return SqlError::new("42P10", "SELECT DISTINCT ON expressions must match initial ORDER BY expressions");
     }
     if message.contains("specified more than once") && message.contains("WITH query") {
         let name = between(message, "name \"", "\"").unwrap_or_default();
@@ -340,12 +347,6 @@ fn other_plan_error(message: &str) -> SqlError {
     }
     if SUBQUERY_LIMITS.iter().any(|limit| message.contains(limit)) {
         return unplanned_subquery();
-    }
-    if message.contains("LIMIT must be >=") {
-        return SqlError::new("2201W", "LIMIT must not be negative");
-    }
-    if message.contains("OFFSET must be >=") {
-        return SqlError::new("2201X", "OFFSET must not be negative");
     }
     if let Some(found) = message.split_once("requires a boolean expression, got ").map(|(_, rest)| first_line(rest)) {
         let text = format!("argument of NOT must be type boolean, not type {}", pg_type(found));

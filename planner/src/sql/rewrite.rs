@@ -9,6 +9,9 @@ mod drops;
 mod gaps;
 mod gathered;
 mod groups;
+mod intervals;
+mod limits;
+mod literals;
 mod nesting;
 mod ordered_texts;
 mod rows;
@@ -24,19 +27,21 @@ mod whole_rows;
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    self, CastKind, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments,
-    GroupByExpr, Ident, LimitClause, ObjectName, OrderByKind, Query, Select, TableFactor, Value, ValueWithSpan, Visit,
-    VisitMut, VisitorMut, WindowFrame, WindowFrameBound, WindowType,
+    self, DataType, Expr, Function, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, GroupByExpr,
+    Ident, ObjectName, OrderByKind, Query, Select, TableFactor, Value, ValueWithSpan, Visit, VisitMut, VisitorMut,
+    WindowType,
 };
-use datafusion::sql::sqlparser::tokenizer::Span;
-use meridian_proto::types::NUMERIC_DIGITS_MAX;
 
+use self::intervals::{give_unit, interval_cast};
+use self::literals::{
+    as_numeric, cast, is_beyond_numeric, is_negative, is_null, is_number, is_text, is_zero, number, string,
+    unwrap_frame, unwrap_number, value,
+};
 use super::calls::{Callable, MOVE_TO_TABLESPACE, Shape, function_name};
 use super::functions::like_escape::LIKE_ESCAPE;
 use super::names::{HIDDEN, name_columns, name_select};
 use super::similar::similar_to_regex;
 use super::syntax::{parse_expression, parse_query_text};
-use super::types::modifier;
 use crate::error::SqlError;
 use crate::sql::walk::WalkMut;
 
@@ -151,15 +156,7 @@ impl VisitorMut for Rewriter {
             exprs.iter_mut().for_each(|order| unwrap_number(&mut order.expr));
         }
         distinct_on::order_as_sorted(query);
-        if let Some(LimitClause::LimitOffset { limit, offset, .. }) = &mut query.limit_clause {
-            limit.iter_mut().for_each(unwrap_number);
-            offset.iter_mut().for_each(|offset| unwrap_number(&mut offset.value));
-            // LIMIT NULL is LIMIT ALL.
-            if limit.as_ref().is_some_and(is_null) {
-                *limit = None;
-            }
-        }
-        flow(fetch_to_limit(query).and_then(|()| check_limits(query)))
+        flow(limits::normalize(query))
     }
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
@@ -198,20 +195,6 @@ impl VisitorMut for Rewriter {
     }
 }
 
-fn as_numeric(expr: Expr) -> Expr {
-    cast(expr, DataType::Numeric(ast::ExactNumberInfo::None))
-}
-
-/// Whether a literal has more digits than a decimal holds.
-fn is_beyond_numeric(number: &str) -> bool {
-    let (mantissa, exponent) = number.split_once(['e', 'E']).unwrap_or((number, "0"));
-    let (whole, fraction) = mantissa.split_once('.').unwrap_or((mantissa, ""));
-    let Ok(exponent) = exponent.parse::<i64>() else { return false };
-    let before = whole.trim_start_matches('0').len() as i64 + exponent;
-    let behind = fraction.len() as i64 - exponent;
-    before.max(0) + behind.max(0) > i64::from(NUMERIC_DIGITS_MAX)
-}
-
 fn flow(result: Result<(), SqlError>) -> ControlFlow<Box<SqlError>> {
     match result {
         Ok(()) => ControlFlow::Continue(()),
@@ -234,16 +217,7 @@ fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
             if let Some(WindowType::WindowSpec(spec)) = &mut function.over {
                 spec.window_frame.iter_mut().for_each(unwrap_frame);
             }
-            if let Some(replacement) = zoned_date_trunc(function)
-                .or_else(|| modulo(function))
-                .or_else(|| number_of_row(function))
-                .or_else(|| calls::age_today(function))
-                .or_else(|| calls::series_in_rows(function))
-                .or_else(|| calls::rounded_clock(function))
-                .or_else(|| array_query::in_rows(function))
-                .or_else(|| gathered::in_words_of_arrays(function))
-                .or_else(|| sets::in_select_list(function))
-            {
+            if let Some(replacement) = replace_call(function) {
                 *expr = replacement;
             }
         }
@@ -321,6 +295,19 @@ fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
         _ => {}
     }
     Ok(())
+}
+
+/// The expression that stands for a call which DataFusion lacks or answers differently.
+fn replace_call(function: &Function) -> Option<Expr> {
+    zoned_date_trunc(function)
+        .or_else(|| modulo(function))
+        .or_else(|| number_of_row(function))
+        .or_else(|| calls::age_today(function))
+        .or_else(|| calls::series_in_rows(function))
+        .or_else(|| calls::rounded_clock(function))
+        .or_else(|| array_query::in_rows(function))
+        .or_else(|| gathered::in_words_of_arrays(function))
+        .or_else(|| sets::in_select_list(function))
 }
 
 /// Converts the field's name in `(record).field` to a text, as DataFusion expects it.
@@ -632,60 +619,6 @@ fn zoned_date_trunc(function: &Function) -> Option<Expr> {
     Some(call("timezone", vec![zone, call("date_trunc", vec![unit, local])]))
 }
 
-/// Rewrites `INTERVAL '90' MINUTE` and similar literals as casts of the text; `None` if the interval is not a plain
-/// literal.
-fn interval_cast(interval: &ast::Interval) -> Result<Option<Expr>, SqlError> {
-    let text = match interval.value.as_ref() {
-        Expr::Value(value) => match &value.value {
-            Value::SingleQuotedString(text) | Value::EscapedStringLiteral(text) => text.as_str(),
-            _ => return Ok(None),
-        },
-        _ => return Ok(None),
-    };
-    // sqlparser stores the digits with the first or the last field. Only seconds can have them.
-    let digits = interval.fractional_seconds_precision.or(interval.leading_precision);
-    let data_type = DataType::Interval { fields: fields_of(interval)?, precision: digits };
-    let text = match modifier(&data_type)? {
-        Some(modifier) => modifier.with_unit(text).into_owned(),
-        None => text.to_owned(),
-    };
-    Ok(Some(cast(string(text), data_type)))
-}
-
-/// The fields after an interval's text, such as DAY TO HOUR.
-fn fields_of(interval: &ast::Interval) -> Result<Option<ast::IntervalFields>, SqlError> {
-    use ast::DateTimeField::{Day, Hour, Minute, Month, Second, Year};
-    use ast::IntervalFields as Fields;
-    let fields = match (&interval.leading_field, &interval.last_field) {
-        (None, None) => return Ok(None),
-        (Some(Year), None) => Fields::Year,
-        (Some(Month), None) => Fields::Month,
-        (Some(Day), None) => Fields::Day,
-        (Some(Hour), None) => Fields::Hour,
-        (Some(Minute), None) => Fields::Minute,
-        (Some(Second), None) => Fields::Second,
-        (Some(Year), Some(Month)) => Fields::YearToMonth,
-        (Some(Day), Some(Hour)) => Fields::DayToHour,
-        (Some(Day), Some(Minute)) => Fields::DayToMinute,
-        (Some(Day), Some(Second)) => Fields::DayToSecond,
-        (Some(Hour), Some(Minute)) => Fields::HourToMinute,
-        (Some(Hour), Some(Second)) => Fields::HourToSecond,
-        (Some(Minute), Some(Second)) => Fields::MinuteToSecond,
-        _ => return Err(SqlError::new("42601", format!("syntax error in {interval}"))),
-    };
-    Ok(Some(fields))
-}
-
-/// Adds the unit to a text that is cast to an interval with fields. A number without a unit counts the smallest of the
-/// fields.
-fn give_unit(text: &mut Expr, data_type: &DataType) -> Result<(), SqlError> {
-    let Expr::Value(ValueWithSpan { value: Value::SingleQuotedString(text), .. }) = text else { return Ok(()) };
-    if let Some(modifier) = modifier(data_type)? {
-        *text = modifier.with_unit(text).into_owned();
-    }
-    Ok(())
-}
-
 fn similar_pattern(pattern: &Expr, escape: Option<&Expr>) -> Result<String, SqlError> {
     let literal = |expr: &Expr| match expr {
         Expr::Value(value) => match &value.value {
@@ -706,120 +639,6 @@ fn similar_pattern(pattern: &Expr, escape: Option<&Expr>) -> Result<String, SqlE
         Some(pattern) => similar_to_regex(&pattern, escape),
         None => Err(SqlError::unsupported("SIMILAR TO with a pattern that is not a constant is not supported")),
     }
-}
-
-fn fetch_to_limit(query: &mut Query) -> Result<(), SqlError> {
-    let Some(fetch) = query.fetch.take() else { return Ok(()) };
-    if fetch.with_ties || fetch.percent {
-        return Err(SqlError::unsupported("FETCH FIRST ... WITH TIES is not supported")
-            .with_hint("Filter by rank() in a subquery."));
-    }
-    let mut quantity = fetch.quantity.unwrap_or_else(|| number(1));
-    unwrap_number(&mut quantity);
-    match &mut query.limit_clause {
-        Some(LimitClause::LimitOffset { limit, .. }) => *limit = Some(quantity),
-        clause => *clause = Some(LimitClause::LimitOffset { limit: Some(quantity), offset: None, limit_by: vec![] }),
-    }
-    Ok(())
-}
-
-/// Refuses a negative LIMIT or OFFSET with PostgreSQL's error.
-fn check_limits(query: &Query) -> Result<(), SqlError> {
-    let Some(LimitClause::LimitOffset { limit, offset, .. }) = &query.limit_clause else { return Ok(()) };
-    if limit.as_ref().is_some_and(is_negative) {
-        return Err(SqlError::new("2201W", "LIMIT must not be negative"));
-    }
-    if offset.as_ref().is_some_and(|offset| is_negative(&offset.value)) {
-        return Err(SqlError::new("2201X", "OFFSET must not be negative"));
-    }
-    Ok(())
-}
-
-fn is_negative(expr: &Expr) -> bool {
-    let mut inner = match expr {
-        Expr::UnaryOp { op: ast::UnaryOperator::Minus, expr } => (**expr).clone(),
-        Expr::Nested(inner) => return is_negative(inner),
-        _ => return false,
-    };
-    unwrap_number(&mut inner);
-    matches!(&inner, Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. })
-        if number.parse::<f64>().is_ok_and(|number| number > 0.0))
-}
-
-fn is_zero(expr: &Expr) -> bool {
-    let mut inner = expr.clone();
-    unwrap_number(&mut inner);
-    matches!(&inner, Expr::Value(ValueWithSpan { value: Value::Number(number, _), .. })
-        if number.parse::<f64>().is_ok_and(|number| number == 0.0))
-}
-
-/// Whether an expression is a text literal.
-fn is_text(expr: &Expr) -> bool {
-    let Expr::Value(ValueWithSpan { value, .. }) = expr else { return false };
-    matches!(value, Value::SingleQuotedString(_) | Value::EscapedStringLiteral(_) | Value::DollarQuotedString(_))
-}
-
-/// Whether an expression is a number, with or without a cast, except for casts to numeric.
-fn is_number(expr: &Expr) -> bool {
-    match expr {
-        Expr::Cast { data_type: DataType::Numeric(_) | DataType::Decimal(_) | DataType::Dec(_), .. } => false,
-        Expr::Cast { expr, .. } => is_number(expr),
-        Expr::Value(ValueWithSpan { value, .. }) => matches!(value, Value::Number(..)),
-        _ => false,
-    }
-}
-
-fn is_null(expr: &Expr) -> bool {
-    matches!(expr, Expr::Value(ValueWithSpan { value: Value::Null, .. }))
-}
-
-fn unwrap_frame(frame: &mut WindowFrame) {
-    let bound = |bound: &mut WindowFrameBound| {
-        if let WindowFrameBound::Preceding(Some(expr)) | WindowFrameBound::Following(Some(expr)) = bound {
-            unwrap_number(expr);
-            unwrap_interval(expr);
-        }
-    };
-    bound(&mut frame.start_bound);
-    frame.end_bound.iter_mut().for_each(bound);
-}
-
-/// Removes the cast that was added to a number. Positions and counts must be plain literals.
-fn unwrap_number(expr: &mut Expr) {
-    if let Expr::Cast { expr: inner, data_type: DataType::Integer(None), .. } = expr
-        && matches!(**inner, Expr::Value(ValueWithSpan { value: Value::Number(..), .. }))
-    {
-        *expr = (**inner).clone();
-    }
-}
-
-/// Converts the interval of a window frame back to a literal, which DataFusion requires.
-fn unwrap_interval(expr: &mut Expr) {
-    if let Expr::Cast { expr: inner, data_type: DataType::Interval { .. }, .. } = expr {
-        *expr = Expr::Interval(ast::Interval {
-            value: inner.clone(),
-            leading_field: None,
-            leading_precision: None,
-            last_field: None,
-            fractional_seconds_precision: None,
-        });
-    }
-}
-
-fn value(value: Value) -> Expr {
-    Expr::Value(ValueWithSpan { value, span: Span::empty() })
-}
-
-fn string(text: String) -> Expr {
-    value(Value::SingleQuotedString(text))
-}
-
-fn number(number: u64) -> Expr {
-    value(Value::Number(number.to_string(), false))
-}
-
-fn cast(expr: Expr, data_type: DataType) -> Expr {
-    Expr::Cast { kind: CastKind::Cast, expr: Box::new(expr), data_type, format: None }
 }
 
 pub(super) fn call(name: &str, arguments: Vec<Expr>) -> Expr {

@@ -33,7 +33,7 @@ use crate::sql::statement::Insert;
 /// Size of the queued rows at which AFTER triggers fire before their statement's end. A COPY may be of any size.
 const QUEUE_BYTES_MAX: usize = 32 << 20;
 
-/// What a statement does to a table.
+/// The kind of change that a statement makes to a table.
 #[derive(Clone, Copy)]
 pub(in crate::session) enum Write<'a> {
     Insert(&'a Insert),

@@ -10,7 +10,8 @@ use super::super::functions::expand_array::EXPAND_ARRAY;
 use super::super::functions::or_empty::OR_EMPTY;
 use super::super::names::HIDDEN;
 use super::super::syntax::parse_query_text;
-use super::{call, unwrap_number};
+use super::call;
+use super::literals::unwrap_number;
 use crate::error::SqlError;
 
 /// Rewrites an expression; `None` if it is not `ARRAY(SELECT ...)`.

@@ -10,7 +10,8 @@ use datafusion::sql::sqlparser::ast::{
 
 use super::super::calls::Callable;
 use super::super::functions::series_list::SERIES_LIST;
-use super::{call, cast, number, unwrap_number, value};
+use super::call;
+use super::literals::{cast, number, unwrap_number, value};
 use crate::error::SqlError;
 use crate::sql::code::calls::is_bound;
 use crate::sql::walk::visit_expressions;

@@ -10,7 +10,8 @@ use meridian_hyperfunctions::zone::Zone;
 use super::super::calls::function_name;
 use super::super::functions::record::RECORD;
 use super::calls::{argument_name, by_place, name_assigned, placed};
-use super::{call, hidden, value};
+use super::literals::value;
+use super::{call, hidden};
 use crate::error::SqlError;
 
 const WITH_ZONE: [&str; 5] = ["bucket_width", "ts", "timezone", "start", "finish"];

@@ -6,7 +6,8 @@ use datafusion::sql::sqlparser::ast::{
     FunctionArgumentList, FunctionArguments, Ident, ObjectName, OrderByExpr, OrderByOptions,
 };
 
-use super::{call, cast, hidden};
+use super::literals::cast;
+use super::{call, hidden};
 use crate::sql::calls::function_name;
 
 /// Rewrites `jsonb_agg(x ...)` as `to_jsonb(array_agg(x ...))`, and `jsonb_object_agg` in the same way; `None` for

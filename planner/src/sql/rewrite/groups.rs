@@ -2,7 +2,8 @@
 
 use datafusion::sql::sqlparser::ast::{self, Expr, GroupByExpr, Select, SelectItem, Value};
 
-use super::{call, value};
+use super::call;
+use super::literals::value;
 use crate::sql::ddl::identifier;
 
 pub(super) fn prepare(select: &mut Select) {
