@@ -11,8 +11,8 @@ use std::time::{Duration, Instant};
 /// Number of seeds after which a long run reports its progress.
 const PROGRESS_SEEDS: u64 = 10_000;
 
-/// Time limit for a test by default. The test as a whole may take three minutes.
-const TIME_MAX: Duration = Duration::from_secs(100);
+/// Time limit for a test by default.
+const TIME_MAX: Duration = Duration::from_secs(30);
 /// Seeds that are run in any case, however long they take.
 const LEAST: u64 = 1000;
 
