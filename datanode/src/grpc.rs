@@ -191,7 +191,7 @@ impl Messages {
             }
             match self.results.try_next().await? {
                 Some(ScanPart::Rows(batch)) => encode_batch(&batch, &mut self.ready)?,
-                Some(ScanPart::Done(statistics)) => {
+                Some(ScanPart::Statistics(statistics)) => {
                     let response = wire::ScanResponse { statistics: Some(statistics), ..Default::default() };
                     return Ok(Some((response, self)));
                 }

@@ -40,18 +40,7 @@ impl Inner {
         let run = move |shard: Shard, place: Place| begin_and_run(shard, place, work, chunks, sender);
         let answer = Some(shard.submit_scan(run).await?);
         let (service, table) = (Arc::clone(self), Arc::clone(&seats[0].table));
-        Ok(Results {
-            service,
-            table,
-            shard,
-            call,
-            batches,
-            answer,
-            rest: VecDeque::new(),
-            done: None,
-            started,
-            _reading,
-        })
+        Ok(Results { service, table, shard, call, batches, answer, rest: VecDeque::new(), started, _reading })
     }
 
     fn work(&self, call: &ScanCall, chunks: Vec<ChunkRead>) -> ScanWork {
@@ -159,7 +148,6 @@ pub(crate) struct Results {
     answer: Option<Answer<Ran>>,
     /// Batches that remain after the shard has finished.
     rest: VecDeque<RecordBatch>,
-    done: Option<wire::ScanStatistics>,
     started: Instant,
     _reading: Reading,
 }
@@ -170,7 +158,7 @@ impl Results {
             if let Some(batch) = self.rest.pop_front() {
                 return Ok(Some(ScanPart::Rows(batch)));
             }
-            let Some(answer) = &mut self.answer else { return Ok(self.done.take().map(ScanPart::Done)) };
+            let Some(answer) = &mut self.answer else { return Ok(None) };
             // The answer of a completed scan keeps the channel open, so only one of the two branches becomes ready.
             let ran = tokio::select! {
                 biased;
@@ -187,9 +175,9 @@ impl Results {
             match ran {
                 Ran::Done(finished) => {
                     let elapsed_us = u64::try_from(self.started.elapsed().as_micros()).unwrap_or(u64::MAX);
-                    self.done = Some(wire_statistics(&finished.statistics, elapsed_us));
                     // Rows in the channel come before those that were kept back.
                     self.rest = self.batches.drain().chain(finished.rest).collect();
+                    return Ok(Some(ScanPart::Statistics(wire_statistics(&finished.statistics, elapsed_us))));
                 }
                 Ran::Undecided(begun) => self.run_settled(begun).await?,
             }
@@ -223,9 +211,8 @@ fn check_table(seat: &Seat, call: &ScanCall) -> Result<(), Refusal> {
     if leaf.schema_version() != schema.version {
         return Err(Refusal::SchemaVersion { asked: leaf.schema_version(), current: schema.version });
     }
-    let types =
-        |fields: &arrow::datatypes::Fields| fields.iter().map(|field| field.data_type().clone()).collect::<Vec<_>>();
-    if types(leaf.table_schema().fields()) != types(schema.arrow().fields()) {
+    let planned = leaf.table_schema().fields().iter().map(|field| field.data_type().clone());
+    if planned.ne(schema.columns.iter().map(|column| column.sql_type.arrow())) {
         return Err(Refusal::Protocol(format!("the plan has other columns than table {}", seat.table.id)));
     }
     Ok(())

@@ -255,18 +255,18 @@ async fn a_node_in_the_same_process_is_called_without_messages_while_it_lives() 
 
     let request = lab.scan_request(&[chunk], lab.snapshot().await, &lab.leaf(&table));
     let mut stream = lab.open_scan(request, &table.schema.arrow()).await.unwrap();
-    let mut rows = 0;
-    let statistics = loop {
-        match stream.next().await.unwrap().unwrap() {
+    let (mut rows, mut counted) = (0, 0);
+    while let Some(part) = stream.next().await.unwrap() {
+        match part {
             ScanPart::Rows(batch) => {
                 assert_eq!(batch.schema(), table.schema.arrow());
                 rows += batch.num_rows();
             }
             ScanPart::Round(round) => panic!("a query returns {round:?}"),
-            ScanPart::Done(statistics) => break statistics,
+            ScanPart::Statistics(statistics) => counted += statistics.rows_returned,
         }
-    };
-    assert_eq!((rows, statistics.rows_returned, stream.bytes()), (10_000, 10_000, 0));
+    }
+    assert_eq!((rows, counted, stream.bytes()), (10_000, 10_000, 0));
     assert!(stream.next().await.unwrap().is_none());
     let refusal = lab
         .write(wire::WriteRequest { wire_version: 9, ..lab.write_request(chunk, 2, &batch(&table, 0..1, "a")).await });
@@ -278,7 +278,7 @@ async fn a_node_in_the_same_process_is_called_without_messages_while_it_lives() 
     let request = wire::ScanRequest { plan: Vec::new(), ..lab.scan_request(&[chunk], snapshot, &lab.leaf(&table)) };
     let shared: PlanObject = Arc::new(SharedFragment::of(&lab.leaf(&table)).unwrap());
     let parts: Vec<_> = local.scan(request.clone(), Some(shared)).await.unwrap().try_collect().await.unwrap();
-    assert!(matches!(parts.last(), Some(ScanPart::Done(statistics)) if statistics.rows_returned == 10_000));
+    assert!(parts.iter().any(|part| matches!(part, ScanPart::Statistics(of) if of.rows_returned == 10_000)));
     let refusal = local.scan(request, Some(Arc::new("a plan"))).await.err().unwrap();
     assert!(refusal.to_string().contains("another kind"), "{refusal}");
     drop(local);

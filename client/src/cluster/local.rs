@@ -57,6 +57,6 @@ pub enum ScanPart {
     Rows(RecordBatch),
     /// Portions of a change, after their rows for RETURNING.
     Round(wire::Round),
-    /// The end of the rows.
-    Done(wire::ScanStatistics),
+    /// The counters of a finished scan. They precede its last rows, since a reader with a LIMIT stops at those.
+    Statistics(wire::ScanStatistics),
 }

@@ -16,8 +16,6 @@ pub struct ScanStream {
     node: NodeId,
     schema: SchemaRef,
     source: Source,
-    /// Statistics that came in one message with the last rows. They are returned after the rows.
-    statistics: Option<wire::ScanStatistics>,
     bytes: u64,
 }
 
@@ -44,16 +42,13 @@ impl Cluster {
             None => Source::Wire(Box::new(self.start_scan(node, encoded(request)?).await?)),
         };
         let schema = SchemaRef::clone(schema);
-        Ok(ScanStream { cluster: self.clone(), node, schema, source, statistics: None, bytes: 0 })
+        Ok(ScanStream { cluster: self.clone(), node, schema, source, bytes: 0 })
     }
 }
 
 impl ScanStream {
     /// The next part; `None` after the end of the fragment.
     pub async fn next(&mut self) -> Result<Option<ScanPart>, Refusal> {
-        if let Some(statistics) = self.statistics.take() {
-            return Ok(Some(ScanPart::Done(statistics)));
-        }
         let stream = match &mut self.source {
             Source::Wire(stream) => stream,
             Source::Local(parts) => {
@@ -69,9 +64,8 @@ impl ScanStream {
             return Ok(Some(ScanPart::Round(round)));
         }
         if response.batch.is_empty() {
-            return Ok(Some(ScanPart::Done(response.statistics.unwrap_or_default())));
+            return Ok(Some(ScanPart::Statistics(response.statistics.unwrap_or_default())));
         }
-        self.statistics = response.statistics;
         self.bytes += response.batch.len() as u64;
         Ok(Some(ScanPart::Rows(decode_rows(&response.batch, &self.schema)?)))
     }

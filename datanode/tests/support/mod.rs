@@ -268,15 +268,15 @@ impl Lab {
         schema: &SchemaRef,
     ) -> Result<(Vec<RecordBatch>, wire::ScanStatistics), Refusal> {
         let mut stream = self.open_scan(request, schema).await?;
-        let mut batches = Vec::new();
+        let (mut batches, mut statistics) = (Vec::new(), None);
         while let Some(part) = stream.next().await? {
             match part {
                 ScanPart::Rows(batch) => batches.push(batch),
                 ScanPart::Round(round) => panic!("a query returns {round:?}"),
-                ScanPart::Done(statistics) => return Ok((batches, statistics)),
+                ScanPart::Statistics(counted) => statistics = Some(counted),
             }
         }
-        panic!("a scan without last message");
+        Ok((batches, statistics.expect("a finished scan has statistics")))
     }
 
     /// Rows that a new statement sees, as (minute, host, v), in order.

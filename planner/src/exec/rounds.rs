@@ -133,7 +133,7 @@ impl ShardScan {
         loop {
             let bytes = stream.bytes();
             match stream.next().await?.ok_or_else(|| Refusal::Protocol("a change ends without a round".to_owned()))? {
-                ScanPart::Done(statistics) => self.traffic.note_remote(&statistics),
+                ScanPart::Statistics(statistics) => self.traffic.note_remote(&statistics),
                 ScanPart::Rows(rows) => {
                     self.traffic.note_rows(rows.num_rows(), stream.bytes() - bytes);
                     request

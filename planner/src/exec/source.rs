@@ -294,7 +294,7 @@ impl Run {
             let bytes = current.stream.bytes();
             let (node, chunk) = (current.target.node, first_chunk(&current.target));
             match self.source.cluster.read_at_primary(node, chunk, current.stream.next()).await {
-                Ok(Some(ScanPart::Done(statistics))) => {
+                Ok(Some(ScanPart::Statistics(statistics))) => {
                     self.traffic.note_remote(&statistics);
                     self.current = Some(current);
                 }
