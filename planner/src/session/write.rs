@@ -286,12 +286,22 @@ pub(super) fn assigned(
 
 /// The untyped literals in a select list, by position.
 pub(super) fn literals(plan: &LogicalPlan, width: usize) -> Vec<Option<Expr>> {
-    let literal = |expr: &Expr| match expr.clone().unalias() {
-        literal @ Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) => Some(literal),
-        _ => None,
-    };
+    (0..width).map(|position| literal_at(plan, position)).collect()
+}
+
+/// ORDER BY, LIMIT and functions that return sets put operators above the select list.
+fn literal_at(plan: &LogicalPlan, position: usize) -> Option<Expr> {
     match plan {
-        LogicalPlan::Projection(projection) => projection.expr.iter().map(literal).collect(),
-        _ => vec![None; width],
+        LogicalPlan::Projection(projection) => match projection.expr.get(position)?.clone().unalias() {
+            literal @ Expr::Literal(ScalarValue::Utf8(_) | ScalarValue::Null, _) => Some(literal),
+            Expr::Column(column) => {
+                literal_at(&projection.input, projection.input.schema().maybe_index_of_column(&column)?)
+            }
+            _ => None,
+        },
+        LogicalPlan::Limit(limit) => literal_at(&limit.input, position),
+        LogicalPlan::Sort(sort) => literal_at(&sort.input, position),
+        LogicalPlan::Unnest(unnest) => literal_at(&unnest.input, *unnest.dependency_indices.get(position)?),
+        _ => None,
     }
 }

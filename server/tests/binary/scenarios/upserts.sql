@@ -32,3 +32,10 @@ MERGE INTO src USING u ON src.v = u.id WHEN MATCHED THEN UPDATE SET v = -1;
 SELECT * FROM src;
 INSERT INTO u VALUES (1, 'p') ON CONFLICT (id) WHERE id > 0 DO UPDATE SET mail = 'p' WHERE u.id = 2;
 MERGE INTO src USING u ON false WHEN NOT MATCHED THEN INSERT DEFAULT VALUES;
+
+-- An untyped literal in a select list takes the type of its column.
+CREATE TABLE dated (day date, n int);
+INSERT INTO dated SELECT '2024-01-01', generate_series(1, 3);
+INSERT INTO dated SELECT '2024-01-02', n FROM dated ORDER BY -n LIMIT 2;
+INSERT INTO dated SELECT * FROM (SELECT '2024-01-03' AS day, 1) typed; -- fails
+SELECT * FROM dated;
