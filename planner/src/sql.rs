@@ -8,6 +8,7 @@ pub(crate) mod walk;
 
 pub(crate) mod errors;
 pub(crate) mod tokens;
+mod dialect;
 mod spellings;
 
 pub(crate) mod cut;
@@ -24,7 +25,6 @@ mod cursors;
 mod ddl;
 mod definitions;
 pub mod continuous;
-mod dialect;
 pub(crate) mod enums;
 pub(crate) mod hypertable;
 pub(crate) mod insert_values;
@@ -37,6 +37,7 @@ mod vacuum;
 mod aliases;
 mod awaited_sorts;
 pub(crate) mod returning;
+mod only;
 pub(crate) mod views;
 pub(crate) mod writes;
 
@@ -47,6 +48,7 @@ pub(crate) mod parse;
 
 pub(crate) mod parameters;
 mod rewrite;
+mod select_lists;
 mod similar;
 
 pub(crate) mod environment;

@@ -18,6 +18,9 @@ const RUNS_MAX: usize = 16;
 /// TimescaleDB's text for a run whose process ended.
 const CRASH: &str = "job crash detected, see server logs";
 
+/// The setting between `timescaledb_pre_restore()` and `timescaledb_post_restore()`.
+const RESTORING: &str = "timescaledb.restoring";
+
 impl Catalog {
     /// The id is given out before the job is created, so that a transaction knows it before its commit.
     pub(super) fn allocate_job(&mut self) -> Outcome {
@@ -87,7 +90,10 @@ impl Catalog {
 
     /// A run whose process has ended leaves no next start, so its job is due at once.
     fn is_due(&self, job: &Job, now: TimeUs) -> bool {
-        job.is_scheduled && self.runner_of(job).is_none() && job.history.next_start.is_none_or(|start| start <= now)
+        job.is_scheduled
+            && self.setting(RESTORING).is_none()
+            && self.runner_of(job).is_none()
+            && job.history.next_start.is_none_or(|start| start <= now)
     }
 
     fn runner_of(&self, job: &Job) -> Option<NodeId> {

@@ -22,7 +22,7 @@ use async_trait::async_trait;
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
 use datafusion::logical_expr::{
-    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
+    ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use datafusion::scalar::ScalarValue;
 use futures::FutureExt;
@@ -70,7 +70,7 @@ enum Returns {
     Void,
     /// A record, as text.
     Record,
-    /// The rows of a set, as an array of texts.
+    /// The rows of a set or the fields of a record, as an array of texts.
     List,
 }
 
@@ -116,6 +116,9 @@ const FUNCTIONS: &[Function] = &[
     function("chunks_detailed_size", Returns::List, |call| chunk_lists::sizes(call).boxed()),
     function("add_job", Returns::Int4, |call| jobs::add_job(call).boxed()),
     function("alter_job", Returns::Record, |call| jobs::alter_job_record(call).boxed()),
+    function("alter_job", Returns::List, |call| jobs::alter_job_fields(call).boxed()),
+    function("timescaledb_pre_restore", Returns::Bool, |call| jobs::set_restoring(true, call).boxed()),
+    function("timescaledb_post_restore", Returns::Bool, |call| jobs::set_restoring(false, call).boxed()),
     function("delete_job", Returns::Void, |call| jobs::delete_job(call).boxed()),
     procedure("policy_retention", |call| policies::run_call(Policy::Retention, call).boxed()),
     procedure("policy_compression", |call| policies::run_call(Policy::Compression, call).boxed()),
@@ -131,7 +134,7 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
         }
     };
     let function = FUNCTIONS.iter().chain(data_nodes::FUNCTIONS).find(is_it)?;
-    let signature = Signature::variadic_any(Volatility::Volatile);
+    let signature = Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Volatile);
     let made = CatalogFunction { function, catalog: catalog.clone(), environment: Arc::clone(environment), signature };
     Some(Arc::new(AsyncScalarUDF::new(Arc::new(made)).into_scalar_udf()))
 }
@@ -224,13 +227,20 @@ impl AsyncScalarUDFImpl for CatalogFunction {
 
 /// A row as the text of a record.
 fn record(row: &[ScalarValue], columns: &[(&str, SqlType)], format: &meridian_pgtypes::Format) -> Answer {
-    let mut fields = Vec::with_capacity(row.len());
-    for (value, (_, sql_type)) in row.iter().zip(columns) {
-        let shown =
-            if value.is_null() { None } else { meridian_pgtypes::to_text(sql_type, &value.to_array()?, 0, format) };
-        fields.push(shown.map(|shown| record_field(&shown)).unwrap_or_default());
-    }
+    let fields = field_texts(row, columns, format)?;
+    let fields: Vec<_> = fields.iter().map(|text| text.as_deref().map(record_field).unwrap_or_default()).collect();
     Ok(ScalarValue::from(format!("({})", fields.join(","))))
+}
+
+fn field_texts(
+    row: &[ScalarValue],
+    columns: &[(&str, SqlType)],
+    format: &meridian_pgtypes::Format,
+) -> Result<Vec<Option<String>>> {
+    let text = |(value, (_, sql_type)): (&ScalarValue, &(&str, SqlType))| {
+        Ok(if value.is_null() { None } else { meridian_pgtypes::to_text(sql_type, &value.to_array()?, 0, format) })
+    };
+    row.iter().zip(columns).map(text).collect()
 }
 
 /// The value of a function that returns nothing.

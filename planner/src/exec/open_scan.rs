@@ -83,6 +83,10 @@ impl Relations for OpenCatalog<'_> {
         Some(Arc::new(OpenTable { table, schema }))
     }
 
+    fn is_hypertable(&self, name: &Name) -> bool {
+        self.catalog.is_hypertable(name)
+    }
+
     fn view(&self, _schema: Option<&str>, _name: &str) -> Result<Option<View>, SqlError> {
         Ok(None)
     }

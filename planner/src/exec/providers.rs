@@ -56,6 +56,10 @@ impl Relations for StatementCatalog {
         self.resolve(&name).map_or_else(|| system::sequence_table(self, &name), |table| self.provider(&table))
     }
 
+    fn is_hypertable(&self, name: &Name) -> bool {
+        self.resolve(name).is_some_and(|table| table.hypertable().is_some())
+    }
+
     fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError> {
         let name = Name { schema: schema.map(str::to_owned), name: name.to_owned() };
         let Some(object) = self.object(&name) else { return Ok(None) };

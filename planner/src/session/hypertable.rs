@@ -48,7 +48,13 @@ impl Session {
                 results.push(rows);
             }
         }
-        let rows = futures::stream::iter(results).flatten().map(move |batch| Ok(batch?.project(&positions)?)).boxed();
+        let created = call.created;
+        let rows = futures::stream::iter(results).flatten().map(move |row| {
+            let row = row?;
+            let flag = row.column_by_name("created").map(|flag| flag.as_boolean().value(0));
+            Ok(row.slice(0, usize::from(created.is_none() || created == flag)).project(&positions)?)
+        });
+        let rows = rows.boxed();
         Ok(Outcome::Rows { schema: Arc::new(schema_of(&columns)), columns, rows, tag: "SELECT" })
     }
 

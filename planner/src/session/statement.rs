@@ -33,8 +33,8 @@ impl Session {
             Statement::Change(change) => Box::pin(self.change(change, parameters, cancel)).await,
             Statement::Merge(merge) => Box::pin(self.merge(merge, parameters, cancel)).await,
             Statement::Steps(steps) => Box::pin(self.run_steps(steps, parameters, cancel)).await,
-            Statement::Truncate { names, cascade, restarts } => {
-                Box::pin(self.truncate(names, *cascade, *restarts, cancel)).await
+            Statement::Truncate { names, only, cascade, restarts } => {
+                Box::pin(self.truncate(names, only, *cascade, *restarts, cancel)).await
             }
             Statement::AlterObject(alter) => Box::pin(self.alter_object(alter, cancel)).await,
             Statement::Comment { on, text } => self.comment(on, text, cancel).await,

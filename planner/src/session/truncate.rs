@@ -15,18 +15,24 @@ use super::workspace::path;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
+use crate::sql::plan::Relations;
 use crate::sql::statement::Name;
 
 impl Session {
     pub(super) async fn truncate(
         &mut self,
         names: &[Name],
+        only: &[Name],
         cascade: bool,
         restarts: bool,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("TRUNCATE TABLE")?;
         let catalog = self.catalog_now(cancel).await?;
+        if only.iter().any(|name| catalog.is_hypertable(name)) {
+            return Err(SqlError::new("42809", "cannot truncate only a hypertable")
+                .with_hint("Leave out ONLY to empty its chunks."));
+        }
         let tables = self.with_referring(names, cascade, &catalog)?;
         for table in &tables {
             catalog.check_table(table, Privileges::TRUNCATE)?;

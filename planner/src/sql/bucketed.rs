@@ -177,7 +177,9 @@ fn gather(from: &ast::TableWithJoins, is_optional: bool, found: &mut Vec<Joined>
 
 fn gather_factor(factor: &TableFactor, is_optional: bool, found: &mut Vec<Joined>) -> Result<(), SqlError> {
     match factor {
-        TableFactor::Table { name, alias, args: None, .. } if alias.as_ref().is_none_or(|of| of.columns.is_empty()) => {
+        TableFactor::Table { name, alias, args: None, with_hints, .. }
+            if with_hints.is_empty() && alias.as_ref().is_none_or(|of| of.columns.is_empty()) =>
+        {
             let name = object_name(name)?;
             let alias = alias.as_ref().map_or_else(|| name.name.clone(), |alias| identifier(&alias.name));
             found.push(Joined { name, alias, is_optional });

@@ -189,6 +189,8 @@ const CALLABLES: &[Callable] = &[
             ("timezone", Otherwise::Null),
         ],
     },
+    Callable { name: "timescaledb_pre_restore", shape: Shape::Scalar, parameters: &[] },
+    Callable { name: "timescaledb_post_restore", shape: Shape::Scalar, parameters: &[] },
     Callable { name: "delete_job", shape: Shape::Scalar, parameters: &[("job_id", Otherwise::Refuse)] },
     Callable { name: "run_job", shape: Shape::Procedure, parameters: &[("job_id", Otherwise::Refuse)] },
     Callable { name: "policy_retention", shape: Shape::Procedure, parameters: OF_PROCEDURE },
@@ -382,7 +384,9 @@ pub(super) fn function_name(name: &ObjectName) -> Option<String> {
             let schema = folded(schema)?;
             let name = folded(name)?;
             let is_there = match schema.as_str() {
-                "_timescaledb_functions" | "_timescaledb_internal" => name.starts_with("policy_"),
+                "_timescaledb_functions" | "_timescaledb_internal" => {
+                    name.starts_with("policy_") || name == "ping_data_node"
+                }
                 "timescaledb_experimental" => {
                     data_nodes::EXPERIMENTAL.iter().chain(policy_sets::CALLABLES).any(|of| of.name == name)
                 }

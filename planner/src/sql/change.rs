@@ -9,7 +9,7 @@ use meridian_proto::catalog::Table;
 
 use super::ddl::{identifier, object_name};
 use super::returning::Returning;
-use super::spellings::CONDITION_QUOTE;
+use super::spellings::{CONDITION_QUOTE, is_only};
 use super::statement::{ConflictTarget, ConflictUpdate, Name, OnConflict, Statement};
 use super::syntax::{parse_expression, parse_query_text, parse_sql};
 use super::tokens::Cursor;
@@ -41,17 +41,19 @@ pub struct Target {
     written: ast::ObjectName,
     /// Name that the statement's expressions use for the table.
     pub shown: ast::Ident,
+    /// ONLY, which excludes all rows of a hypertable.
+    is_only: bool,
 }
 
 impl Target {
     pub(super) fn try_new(name: &ast::ObjectName, alias: Option<&ast::Ident>) -> Result<Self, SqlError> {
         let shown = alias.or_else(|| name.0.last()?.as_ident()).ok_or_else(no_table)?.clone();
-        Ok(Self { name: object_name(name)?, written: name.clone(), shown })
+        Ok(Self { name: object_name(name)?, written: name.clone(), shown, is_only: false })
     }
 
     pub(super) fn of_factor(factor: &ast::TableFactor) -> Result<Self, SqlError> {
         let ast::TableFactor::Table { name, alias, args: None, .. } = factor else { return Err(no_table()) };
-        Self::try_new(name, alias.as_ref().map(|alias| &alias.name))
+        Ok(Self { is_only: is_only(factor), ..Self::try_new(name, alias.as_ref().map(|alias| &alias.name))? })
     }
 
     /// Whether an expression is a column of the table; `None` if it is no column at all.
@@ -117,6 +119,10 @@ impl Change {
             select.projection.extend(numbered_items(carried.iter().chain(self.computed().map(|(_, value)| value))));
             select.from.extend_from_slice(&self.others);
             select.selection.clone_from(&self.selection);
+            if self.target.is_only && table.hypertable().is_some() {
+                select.selection =
+                    all_of(select.selection.take().into_iter().chain([ast::Expr::value(ast::Value::Boolean(false))]));
+            }
         })
     }
 
@@ -191,9 +197,11 @@ pub(super) fn truncate(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Err(cursor.error());
     };
     let names = truncate.table_names.iter().map(|target| object_name(&target.name)).collect::<Result<_, _>>()?;
+    let only = truncate.table_names.iter().filter(|target| target.only).map(|target| object_name(&target.name));
     let cascade = truncate.cascade == Some(ast::CascadeOption::Cascade);
     Ok(Statement::Truncate {
         names,
+        only: only.collect::<Result<_, _>>()?,
         cascade,
         restarts: truncate.identity == Some(ast::TruncateIdentityOption::Restart),
     })

@@ -53,9 +53,12 @@ pub(super) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError
     visit_computed(&mut list.args.clone(), &mut |expr| {
         computed.push(format!("({expr})::text AS a{}", computed.len()));
     });
-    let rows = Some(query).filter(|_| selected.is_none()).and_then(|query| for_each_row(query, &computed));
+    let mut query = query.clone();
+    let created = if selected.is_some() { reduce_to_guard(&mut query) } else { None };
+    let rows = for_each_row(&query, &computed);
     let call = ComputedCall {
         is_repeated: rows.is_some() && query.body.as_select().is_some_and(|select| !select.from.is_empty()),
+        created,
         function: name,
         as_table: selected.is_some(),
         generalized: is_generalized(&list.args),
@@ -63,13 +66,31 @@ pub(super) fn find_call(query: &ast::Query) -> Option<Result<Statement, SqlError
         arguments: list.args,
         query: rows.or_else(|| (!computed.is_empty()).then(|| format!("SELECT {}", computed.join(", ")))),
     };
-    let is_plain = call.query.is_none() && call.selected.is_empty();
+    let is_plain = call.query.is_none() && call.selected.is_empty() && created.is_none();
     Some(if is_plain { call.with_values(Vec::new()) } else { Ok(Statement::ComputedCall(call.into())) })
 }
 
-/// The query of a call with FROM or WHERE, with `items` in place of the call.
+/// Removes a call from FROM, so that the query tells whether it runs. `WHERE [NOT] created` is about its result
+/// instead: that condition is removed too, and the demanded value is returned.
+fn reduce_to_guard(query: &mut ast::Query) -> Option<bool> {
+    query.order_by = None;
+    let SetExpr::Select(select) = query.body.as_mut() else { return None };
+    select.from.clear();
+    let created = match select.selection.as_ref()?.to_string().to_ascii_lowercase().as_str() {
+        "created" | "created = true" | "created is true" => true,
+        "not created" | "created = false" | "created is false" => false,
+        _ => return None,
+    };
+    select.selection = None;
+    Some(created)
+}
+
+/// The query of a call with FROM, WHERE or LIMIT, with `items` in place of the call.
 fn for_each_row(query: &ast::Query, items: &[String]) -> Option<String> {
-    query.body.as_select().filter(|select| !select.from.is_empty() || select.selection.is_some())?;
+    query
+        .body
+        .as_select()
+        .filter(|select| !select.from.is_empty() || select.selection.is_some() || query.limit_clause.is_some())?;
     let mut query = query.clone();
     let SetExpr::Select(select) = query.body.as_mut() else { return None };
     // A name without quotes is printed as it is.

@@ -311,6 +311,9 @@ pub(super) fn rewrite_function(function: &mut ScalarFunction, schema: &DFSchema)
     if types.iter().any(is_list_of_unlimited) {
         return Ok(if widen_elements(function, &types) { Replaced::Arguments } else { Replaced::Nothing });
     }
+    if function.func.name() == "locf" && widen_look_up(&mut function.args, &types) {
+        return Ok(Replaced::Arguments);
+    }
     if !types.iter().any(is_unlimited) {
         return Ok(Replaced::Nothing);
     }
@@ -334,6 +337,18 @@ pub(super) fn rewrite_function(function: &mut ScalarFunction, schema: &DFSchema)
         }
     }
     Ok(Replaced::Arguments)
+}
+
+/// Removes the limits from the value and the look-up of `locf` if they differ, so that neither is rounded.
+fn widen_look_up(arguments: &mut [Expr], types: &[DataType]) -> bool {
+    let [value, before, ..] = types else { return false };
+    let differs = is_decimal(value) && value != before && (is_exact(before) || *before == DataType::Utf8);
+    for (argument, given) in arguments.iter_mut().zip([value, before]) {
+        if differs && is_exact(given) && !is_unlimited(given) {
+            *argument = value_of(take(argument));
+        }
+    }
+    differs
 }
 
 pub(super) fn is_list_of_unlimited(data_type: &DataType) -> bool {

@@ -66,11 +66,13 @@ use super::names::{HIDDEN, shown};
 use super::null_keys::with_null_keys;
 use super::numeric_plans::Numerics;
 use super::numerics::narrow_value;
+use super::only::exclude_chunks;
 use super::operators::{Operators, Types};
 use super::optimizer::optimizer_rules;
 use super::recursion::RecursiveTerms;
 use super::rewrite::summaries::prefer_accessors;
 use super::rewrite::{rewrite_expression, rewrite_query};
+use super::select_lists::{carry_sort_keys, hide_repeated_names};
 use super::semantics::Semantics;
 use super::set_function::{SetCall, SetFunction};
 use super::statement::Name;
@@ -95,6 +97,8 @@ pub(crate) trait Relations: Send + Sync {
     fn of_owner(&self, schema: Option<&str>, name: &str) -> Option<Box<dyn Relations>>;
 
     fn find(&self, schema: Option<&str>, name: &str) -> Option<Arc<dyn TableProvider>>;
+
+    fn is_hypertable(&self, name: &Name) -> bool;
 
     fn view(&self, schema: Option<&str>, name: &str) -> Result<Option<View>, SqlError>;
 
@@ -385,6 +389,12 @@ impl<'a> Planning<'a> {
                     prefer_accessors(&mut query);
                     self.rewritten_query(rewrite_query(&query)?, types).map_err(|_| error)
                 }
+                error if matches!(error.sqlstate.as_str(), "42702" | "42703" | "42P01") && self.opening.is_none() => {
+                    let mut query = rewritten()?;
+                    let is_renamed = error.sqlstate == "42702" && hide_repeated_names(&mut query);
+                    let is_changed = carry_sort_keys(&mut query)? || is_renamed;
+                    if is_changed { self.rewritten_query(query, types).map_err(|_| error) } else { Err(error) }
+                }
                 error => Err(error),
             },
             Ok(plan) => Ok(plan),
@@ -421,6 +431,7 @@ impl<'a> Planning<'a> {
         let cell = |expr: &ast::Expr| {
             planner.sql_to_expr(expr.clone(), &DFSchema::empty(), &mut Self::planner_context(types)).ok()
         };
+        exclude_chunks(&mut query, &|name| self.relations.is_hypertable(name)).map_err(external)?;
         unify_values(&mut query, &cell).map_err(external)?;
         let statement = ast::Statement::Query(Box::new(query));
         let mut context = Self::planner_context(types);
@@ -434,7 +445,8 @@ impl<'a> Planning<'a> {
         schema: &DFSchema,
         types: &[Option<SqlType>],
     ) -> Result<Expr, SqlError> {
-        let expr = rewrite_expression(self.with_user_calls(expr)?.as_ref().unwrap_or(expr))?;
+        let mut expr = rewrite_expression(self.with_user_calls(expr)?.as_ref().unwrap_or(expr))?;
+        exclude_chunks(&mut expr, &|name| self.relations.is_hypertable(name))?;
         let planner = SqlToRel::new_with_options(self, Self::options());
         Ok(planner.sql_to_expr(expr, schema, &mut Self::planner_context(types))?)
     }

@@ -9,6 +9,7 @@ mod drops;
 mod gaps;
 mod gathered;
 mod groups;
+mod job_fields;
 mod intervals;
 mod limits;
 mod literals;
@@ -124,6 +125,7 @@ impl VisitorMut for Rewriter {
             return flow(Err(SqlError::unsupported("TABLESAMPLE is not supported").with_hint("Filter by random().")));
         }
         flow(defined::in_from(table))?;
+        flow(job_fields::in_from(table))?;
         calls::unnest_qualified(table);
         flow(summaries::points_in_from(table))?;
         calls::series_of_columns(table);
@@ -161,6 +163,8 @@ impl VisitorMut for Rewriter {
 
     fn pre_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<Self::Break> {
         flow(defined::in_expression(expr))?;
+        flow(job_fields::in_expression(expr))?;
+        array_query::construct_by_call(expr);
         rows::spell_as_tuples(expr);
         // DataFusion cannot join a subquery without columns.
         if let Expr::Exists { subquery, .. } = expr

@@ -1,8 +1,14 @@
-//! Clauses of writing statements that sqlparser reads in one spelling only. Their tokens are brought into that
-//! spelling.
+//! Clauses that sqlparser reads in one spelling only. Their tokens are brought into that spelling.
 
+use datafusion::sql::sqlparser::ast::{Expr, TableFactor};
 use datafusion::sql::sqlparser::keywords::Keyword;
+use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+
+use super::dialect::Postgres;
+
+/// The table hint that stands for ONLY, which sqlparser does not know.
+const ONLY_HINT: &str = "meridian.only";
 
 /// Options of a sequence in the order that sqlparser demands.
 const SEQUENCE_OPTIONS: [Keyword; 6] =
@@ -34,6 +40,7 @@ pub(super) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
             }
             // In CREATE INDEX. Without inheritance, ONLY has no effect.
             [Keyword::ON, Keyword::ONLY, _] => drop(tokens.remove(at + 1)),
+            [_, Keyword::ONLY, _] if precedes_table(&tokens, at) => only_to_hint(&mut tokens, at + 1),
             // In CREATE INDEX. Indexes have no files.
             [_, Keyword::TABLESPACE, _]
                 if is(&tokens, at, &Token::RParen)
@@ -56,6 +63,40 @@ pub(super) fn respelled(mut tokens: Vec<TokenWithSpan>) -> Vec<TokenWithSpan> {
         at += 1;
     }
     tokens
+}
+
+/// Whether a table is written with ONLY.
+pub(super) fn is_only(factor: &TableFactor) -> bool {
+    let TableFactor::Table { with_hints, .. } = factor else { return false };
+    matches!(with_hints.as_slice(), [Expr::Identifier(hint)] if hint.value == ONLY_HINT)
+}
+
+fn precedes_table(tokens: &[TokenWithSpan], at: usize) -> bool {
+    use Keyword::{FROM, INTO, JOIN, UPDATE, USING};
+    match tokens[at].token {
+        Token::Comma | Token::LParen => tokens[..at].iter().any(|word| keyword(word) == FROM),
+        _ => matches!(keyword(&tokens[at]), FROM | INTO | JOIN | UPDATE | USING),
+    }
+}
+
+/// Turns `ONLY t alias` and `ONLY (t) alias` into `t alias WITH (hint)`.
+fn only_to_hint(tokens: &mut Vec<TokenWithSpan>, only: usize) {
+    let mut rest = tokens[only + 1..].to_vec();
+    if is(&rest, 0, &Token::LParen)
+        && let Some(close) = [2, 4].into_iter().find(|at| is(&rest, *at, &Token::RParen))
+    {
+        rest.remove(close);
+        rest.remove(0);
+    }
+    let dialect = Postgres::for_tokens(rest.len());
+    let mut parser = Parser::new(&dialect).with_tokens_with_locations(rest.clone());
+    if !matches!(parser.parse_table_factor(), Ok(TableFactor::Table { args: None, .. })) {
+        return;
+    }
+    let (end, span) = (parser.index().min(rest.len()), tokens[only].span);
+    let hint = [Token::make_keyword("WITH"), Token::LParen, Token::make_word(ONLY_HINT, Some('"')), Token::RParen];
+    rest.splice(end..end, hint.map(|token| TokenWithSpan::new(token, span)));
+    tokens.splice(only.., rest);
 }
 
 /// Sorts the options of a sequence, up to the closing parenthesis.

@@ -41,6 +41,8 @@ pub enum Statement {
     Steps(Arc<Steps>),
     Truncate {
         names: Vec<Name>,
+        /// The names that follow ONLY.
+        only: Vec<Name>,
         cascade: bool,
         /// RESTART IDENTITY
         restarts: bool,
@@ -486,6 +488,8 @@ pub struct ComputedCall {
     pub query: Option<String>,
     /// Whether the query has FROM, and so may have several rows.
     pub is_repeated: bool,
+    /// The value that WHERE demands of the column `created`.
+    pub created: Option<bool>,
 }
 
 /// A call of `add_dimension` or `set_number_partitions`.

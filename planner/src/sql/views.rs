@@ -7,6 +7,8 @@ use datafusion::sql::sqlparser::ast::{self};
 use meridian_hyperfunctions::quote_identifier;
 
 use super::ddl::{identifier, object_name};
+use super::only::spell_out;
+use super::spellings::is_only;
 use super::statement::Name;
 use super::syntax::parse_query_text;
 use crate::error::SqlError;
@@ -35,7 +37,12 @@ impl ast::VisitorMut for Mapping<'_> {
     }
 
     fn post_visit_table_factor(&mut self, factor: &mut ast::TableFactor) -> ControlFlow<SqlError> {
-        self.map(factor).map_or_else(ControlFlow::Break, ControlFlow::Continue)
+        let was_only = is_only(factor);
+        self.map(factor).map_or_else(ControlFlow::Break, ControlFlow::Continue)?;
+        if was_only {
+            spell_out(factor);
+        }
+        ControlFlow::Continue(())
     }
 }
 

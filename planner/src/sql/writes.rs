@@ -59,7 +59,7 @@ pub(super) fn plain_insert(text: &str) -> Option<Statement> {
 
 /// Parses INSERT, UPDATE, DELETE or MERGE.
 pub(super) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
-    // sqlparser knows neither OVERRIDING nor ONLY. Without inheritance, ONLY has no effect.
+    // sqlparser does not know OVERRIDING.
     let mut tokens = Cow::Borrowed(cursor.rest());
     let overriding =
         (0..tokens.len()).find(|at| cursor.is_word_at(*at, "overriding") && cursor.is_word_at(at + 2, "value"));
@@ -68,9 +68,6 @@ pub(super) fn parse_write(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             return Err(SqlError::unsupported("OVERRIDING USER VALUE is not supported"));
         }
         tokens.to_mut().drain(at..at + 3);
-    }
-    if let Some(at) = (1..3).find(|at| cursor.is_word_at(*at, "only")) {
-        tokens.to_mut().remove(at);
     }
     let mut statement = with_steps(parse_sql(cursor.text, &tokens)?)?;
     match &mut statement {

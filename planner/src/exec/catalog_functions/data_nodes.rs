@@ -33,6 +33,7 @@ pub(super) const FUNCTIONS: &[Function] = &[
     function("add_data_node", Returns::Record, |call| node_record(NodeFunction::Add, call).boxed()),
     function("alter_data_node", Returns::Record, |call| node_record(NodeFunction::Alter, call).boxed()),
     function("delete_data_node", Returns::Bool, |call| delete(call).boxed()),
+    function("ping_data_node", Returns::Bool, |call| ping(call).boxed()),
     function("attach_data_node", Returns::Record, |call| node_record(NodeFunction::Attach, call).boxed()),
     function("detach_data_node", Returns::Int4, |call| attachments::detach(call).boxed()),
     function("block_new_chunks", Returns::Int4, |call| attachments::set_blocked(true, call).boxed()),
@@ -134,6 +135,15 @@ async fn delete(mut call: Call) -> Answer {
     Ok(true.into())
 }
 
+/// Whether a data node answers a call in time.
+async fn ping(mut call: Call) -> Answer {
+    let node = call.node()?;
+    let timeout = call.interval()?.filter(|timeout| timeout.months <= 0 && timeout.days <= 0);
+    let wait = timeout.map_or(CALL_WAIT, |timeout| Duration::from_nanos(timeout.nanoseconds.try_into().unwrap_or(0)));
+    let deadline = tokio::time::Instant::now() + wait.min(CALL_WAIT);
+    Ok(call.catalog.upkeep.cluster()?.data_node_status(node.id, deadline).await.is_ok().into())
+}
+
 fn split(address: &str) -> (&str, u16) {
     address.rsplit_once(':').map_or((address, PORT), |(host, port)| (host, port.parse().unwrap_or(PORT)))
 }
@@ -190,7 +200,7 @@ impl Call {
         Ok(())
     }
 
-    fn check_superuser(&self) -> Result<(), SqlError> {
+    pub(super) fn check_superuser(&self) -> Result<(), SqlError> {
         if !self.catalog.actor.is_superuser {
             return Err(SqlError::new("42501", format!("must be superuser to call {}()", self.name)));
         }

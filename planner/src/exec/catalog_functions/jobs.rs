@@ -240,3 +240,20 @@ pub(super) async fn alter_job_record(call: Call) -> Answer {
     let Some(row) = alter_job(call).await? else { return Ok(ScalarValue::Utf8(None)) };
     super::record(&row, &alter_job_columns(), &format)
 }
+
+pub(super) async fn alter_job_fields(call: Call) -> Answer {
+    let format = Arc::clone(&call.environment.format);
+    let row = alter_job(call).await?.unwrap_or_default();
+    let texts: Vec<_> =
+        super::field_texts(&row, &alter_job_columns(), &format)?.into_iter().map(ScalarValue::Utf8).collect();
+    Ok(ScalarValue::List(ScalarValue::new_list_nullable(&texts, &arrow::datatypes::DataType::Utf8)))
+}
+
+/// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. The meta leader starts no job while the setting exists.
+pub(super) async fn set_restoring(is_on: bool, call: Call) -> Answer {
+    call.check_superuser()?;
+    call.environment.check_may_write(call.name)?;
+    let (name, value) = ("timescaledb.restoring".to_owned(), is_on.then(|| "on".to_owned()));
+    call.catalog.change_now(Command::SetSetting { name, value }).await?;
+    Ok(true.into())
+}

@@ -50,6 +50,7 @@ pub(super) const CALLABLES: &[Callable] = &[
             ("drop_remote_data", Null),
         ],
     },
+    Callable { name: "ping_data_node", shape: Shape::Scalar, parameters: &[("node_name", Refuse), ("timeout", Null)] },
     Callable {
         name: "set_replication_factor",
         shape: Shape::Scalar,

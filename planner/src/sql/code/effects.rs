@@ -9,7 +9,7 @@ use datafusion::common::{Result, internal_err};
 use datafusion::functions::math::expr_fn::random;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, Filter, LogicalPlan, Projection, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
-    ScalarUDFImpl, Signature, Sort, Volatility, ident, lit,
+    ScalarUDFImpl, Signature, Sort, TypeSignature, Volatility, ident, lit,
 };
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
@@ -104,7 +104,8 @@ impl Effects {
 pub(crate) fn obey_conditions(plan: LogicalPlan) -> Result<LogicalPlan> {
     let block = |expr: Expr| match expr {
         Expr::ScalarFunction(mut call) if is_action(&call.func) => {
-            let signature = Signature::variadic_any(Volatility::Volatile);
+            let signature =
+                Signature::one_of(vec![TypeSignature::Nullary, TypeSignature::VariadicAny], Volatility::Volatile);
             call.func = Arc::new(Blocking { action: call.func, signature }.into());
             Ok(Transformed::yes(Expr::ScalarFunction(call)))
         }

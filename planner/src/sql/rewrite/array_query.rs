@@ -13,6 +13,7 @@ use super::super::syntax::parse_query_text;
 use super::call;
 use super::literals::unwrap_number;
 use crate::error::SqlError;
+use crate::sql::change::any_expression;
 
 /// Rewrites an expression; `None` if it is not `ARRAY(SELECT ...)`.
 pub(super) fn gather(expr: &Expr) -> Result<Option<Expr>, SqlError> {
@@ -36,6 +37,16 @@ pub(super) fn gather(expr: &Expr) -> Result<Option<Expr>, SqlError> {
         select.projection = vec![SelectItem::UnnamedExpr(gathered_column(keys))];
     }
     Ok(Some(call(OR_EMPTY, vec![Expr::Subquery(Box::new(gathering))])))
+}
+
+/// Spells `ARRAY[a]` as a call. DataFusion plans the elements of that syntax without the queries around them.
+pub(super) fn construct_by_call(expr: &mut Expr) {
+    let is_named = |part: &Expr| matches!(part, Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Subquery(_));
+    if let Expr::Array(array) = expr
+        && any_expression(&array.elem, is_named)
+    {
+        *expr = call("make_array", std::mem::take(&mut array.elem));
+    }
 }
 
 fn hidden(place: usize) -> Ident {

@@ -64,7 +64,7 @@ pub(super) fn is_table(function: &str, arguments: &[FunctionArg]) -> bool {
     }
 }
 
-fn are_constant(arguments: &[FunctionArg]) -> bool {
+pub(super) fn are_constant(arguments: &[FunctionArg]) -> bool {
     let find_computed = |expr: &Expr| match expr {
         Expr::Identifier(_) | Expr::CompoundIdentifier(_) | Expr::Subquery(_) => ControlFlow::Break(()),
         _ => ControlFlow::Continue(()),

@@ -7,6 +7,10 @@ SELECT host, time_bucket_gapfill(10, time), avg(v), locf(avg(v)), locf(avg(v), t
 --> a|0|-|-|-|-; a|10|2|2|2|2; a|20|-|2|2|4; a|30|6|6|6|6
 --> b|0|1|1|1|1; b|10|-|1|1|-; b|20|-|-|1|-; b|30|-|-|1|-
 
+-- A look-up keeps its digits.
+SELECT time_bucket_gapfill(10, time, 0, 20), locf(max(v::numeric(5, 1)), (SELECT 1.234)) FROM g WHERE time = 10 GROUP BY 1 ORDER BY 1;
+--> 0|1.234; 10|2.0
+
 -- The shards apply HAVING before they fill, and constants stand for values outside of the range.
 SELECT host, time_bucket_gapfill(10, time), count(DISTINCT v), locf(max(v), -1::float8), interpolate(max(v), (-10, 2.0::float8))
     FROM g WHERE time >= 0 AND time < 40 GROUP BY 1, 2 HAVING max(v) <> 2 ORDER BY 1, 2 LIMIT 6;

@@ -5,6 +5,7 @@
 CREATE TABLE m (time int PRIMARY KEY, v int);
 CREATE TABLE archive (LIKE m);
 SELECT create_hypertable('m', 'time') WHERE false;
+SELECT * FROM create_hypertable('m', 'time') WHERE NOT EXISTS (SELECT 1 FROM pg_class WHERE relname = 'm');
 SELECT create_hypertable(t, 'time') FROM unnest(ARRAY['m', 'nothing']) t;
 --> error 42P01
 SELECT create_hypertable(t::regclass, by_range('time', 10)) FROM unnest(ARRAY['m', 'archive']) t;
@@ -46,7 +47,7 @@ DO $$ BEGIN CALL move_out(true); EXCEPTION WHEN assert_failure THEN END $$;
 TABLE state;
 --> 12|12|6
 CALL move_out(false);
-SELECT *, (SELECT count(*) FROM archive) AS moved FROM state;
+SELECT *, (SELECT count(*) FROM archive) FROM state;
 --> 10|10|5|2
 
 -- Rows that are written after the drop stay, also with the keys of dropped rows.
@@ -89,3 +90,39 @@ CALL distributed_exec('DROP TABLE wide', '{dn1}');
 CALL distributed_exec($$ SELECT drop_chunks('wide', newer_than => 0) $$, '{dn1}');
 SELECT DISTINCT data_nodes FROM timescaledb_information.chunks WHERE hypertable_name = 'wide';
 --> {dn2}
+
+-- Sets are sorted by columns that are not selected, and arrays see the columns around them.
+CREATE TABLE pairs (a int, b int);
+INSERT INTO pairs VALUES (1, 9), (2, 8);
+SELECT unnest(ARRAY[b, a]) FROM pairs ORDER BY b LIMIT 3;
+--> 8; 2; 9
+SELECT x FROM pairs p, LATERAL (SELECT ARRAY[p.a, b] AS x) l ORDER BY a;
+--> {1,9}; {2,8}
+
+-- ONLY finds no rows in a hypertable, and all rows in another table.
+DELETE FROM ONLY m;
+UPDATE ONLY (m) x SET v = 7;
+WITH gone AS (DELETE FROM ONLY public.m AS x USING ONLY pairs RETURNING x.v) SELECT count(*) FROM gone;
+--> 0
+TRUNCATE ONLY m;
+--> error 42809
+TABLE state;
+--> 5|5|2
+CREATE VIEW root AS SELECT * FROM ONLY m;
+ALTER TABLE m ADD COLUMN note text;
+SELECT count(*), count(v), (SELECT count(*) FROM root) FROM ONLY pairs LEFT JOIN ONLY m ON true;
+--> 2|0|0
+
+-- No job starts during a restore.
+SELECT timescaledb_pre_restore(), _timescaledb_functions.ping_data_node('dn1');
+--> t|t
+CREATE PROCEDURE idle(job int, config jsonb) LANGUAGE sql AS 'SELECT 1';
+SELECT add_job('idle', '1 hour');
+SELECT max_retries, scheduled FROM alter_job((SELECT max(job_id) FROM timescaledb_information.jobs), max_retries => 3);
+--> 3|t
+SELECT (alter_job(job_id, '2 hours')).schedule_interval FROM timescaledb_information.jobs;
+--> 02:00:00
+SELECT count(*) FROM timescaledb_information.job_stats WHERE total_runs > 0;
+--> 0
+SELECT timescaledb_post_restore();
+--> t

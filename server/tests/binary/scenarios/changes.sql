@@ -16,7 +16,7 @@ UPDATE m SET v = 0 RETURNING 1 / v; -- fails
 UPDATE m SET v = 1, v = 2; -- fails
 UPDATE m SET nothing = DEFAULT; -- fails
 UPDATE m SET v = v * o.factor FROM o WHERE o.device = m.device AND time < 5 RETURNING *;
-UPDATE ONLY s.m SET time = s.m.time + 10, device = 'moved' WHERE s.m.v = 5 RETURNING s.m.time;
+UPDATE s.m SET time = s.m.time + 10, device = 'moved' WHERE s.m.v = 5 RETURNING s.m.time;
 UPDATE m AS x SET (v, note) = (SELECT max(factor), min(o.device) FROM o WHERE o.device = x.device) WHERE time BETWEEN 7 AND 8;
 UPDATE m SET (v, note) = (-v, DEFAULT) WHERE time = 7 RETURNING v, note, (SELECT count(*) FROM m);
 DELETE FROM m USING o WHERE o.device = m.device AND factor = 10 AND time > 10 RETURNING m.time, factor + v;
