@@ -16,8 +16,11 @@ use datafusion::logical_expr::type_coercion::functions::fields_with_udf;
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlanBuilder, Operator, Subquery, binary_expr};
 use meridian_hyperfunctions::arithmetic::numeric_to_double;
 use meridian_hyperfunctions::numerics::{UNLIMITED, numeric_function};
+use meridian_pgtypes::{Format, from_text};
+use meridian_proto::SqlType;
 use meridian_proto::numeric::{Numeric, decode};
 
+use super::errors::external;
 use super::floats::unify_arguments;
 use super::functions::untyped::number_as_double;
 use super::keys::Key;
@@ -311,7 +314,7 @@ pub(super) fn rewrite_function(function: &mut ScalarFunction, schema: &DFSchema)
     if types.iter().any(is_list_of_unlimited) {
         return Ok(if widen_elements(function, &types) { Replaced::Arguments } else { Replaced::Nothing });
     }
-    if function.func.name() == "locf" && widen_look_up(&mut function.args, &types) {
+    if function.func.name() == "locf" && widen_look_up(&mut function.args, &types)? {
         return Ok(Replaced::Arguments);
     }
     if !types.iter().any(is_unlimited) {
@@ -320,10 +323,6 @@ pub(super) fn rewrite_function(function: &mut ScalarFunction, schema: &DFSchema)
     match (function.func.name(), function.args.as_mut_slice()) {
         ("abs", [number]) => return Ok(Replaced::Whole(call("numeric_absolute", vec![take(number)]))),
         ("nullif", [value, other]) => return Ok(Replaced::Whole(null_if(take(value), take(other), schema))),
-        ("locf", [value, before, ..]) if types[0] != types[1] && types[..2].iter().all(is_exact) => {
-            let limited = if is_unlimited(&types[0]) { before } else { value };
-            *limited = value_of(take(limited));
-        }
         ("coalesce" | "greatest" | "least" | "make_array", arguments) => {
             return Ok(if bring_together(arguments, schema) { Replaced::Arguments } else { Replaced::Nothing });
         }
@@ -340,15 +339,24 @@ pub(super) fn rewrite_function(function: &mut ScalarFunction, schema: &DFSchema)
 }
 
 /// Removes the limits from the value and the look-up of `locf` if they differ, so that neither is rounded.
-fn widen_look_up(arguments: &mut [Expr], types: &[DataType]) -> bool {
-    let [value, before, ..] = types else { return false };
-    let differs = is_decimal(value) && value != before && (is_exact(before) || *before == DataType::Utf8);
-    for (argument, given) in arguments.iter_mut().zip([value, before]) {
-        if differs && is_exact(given) && !is_unlimited(given) {
-            *argument = value_of(take(argument));
-        }
+fn widen_look_up(arguments: &mut [Expr], types: &[DataType]) -> Result<bool> {
+    let ([value, before, ..], [value_type, before_type, ..]) = (arguments, types) else { return Ok(false) };
+    if value_type == before_type || !is_exact(value_type) {
+        return Ok(false);
     }
-    differs
+    match &*before {
+        Expr::Literal(ScalarValue::Utf8(Some(text)), _) if !value_type.is_integer() => {
+            let number = from_text(&SqlType::Numeric(None), text.as_bytes(), &Format::default()).map_err(external)?;
+            *before = Expr::Literal(ScalarValue::try_from_array(&number, 0)?, None);
+        }
+        _ if is_unlimited(before_type) => {}
+        _ if is_exact(before_type) && !value_type.is_integer() => *before = value_of(take(before)),
+        _ => return Ok(false),
+    }
+    if !is_unlimited(value_type) {
+        *value = value_of(take(value));
+    }
+    Ok(true)
 }
 
 pub(super) fn is_list_of_unlimited(data_type: &DataType) -> bool {

@@ -72,7 +72,7 @@ use super::optimizer::optimizer_rules;
 use super::recursion::RecursiveTerms;
 use super::rewrite::summaries::prefer_accessors;
 use super::rewrite::{rewrite_expression, rewrite_query};
-use super::select_lists::{carry_sort_keys, hide_repeated_names};
+use super::select_lists::{carry_sort_keys, hide_repeated_names, lacks_sort_keys};
 use super::semantics::Semantics;
 use super::set_function::{SetCall, SetFunction};
 use super::statement::Name;
@@ -389,14 +389,21 @@ impl<'a> Planning<'a> {
                     prefer_accessors(&mut query);
                     self.rewritten_query(rewrite_query(&query)?, types).map_err(|_| error)
                 }
-                error if matches!(error.sqlstate.as_str(), "42702" | "42703" | "42P01") && self.opening.is_none() => {
+                error if error.sqlstate == "42702" && self.opening.is_none() => {
                     let mut query = rewritten()?;
-                    let is_renamed = error.sqlstate == "42702" && hide_repeated_names(&mut query);
-                    let is_changed = carry_sort_keys(&mut query)? || is_renamed;
-                    if is_changed { self.rewritten_query(query, types).map_err(|_| error) } else { Err(error) }
+                    if !hide_repeated_names(&mut query) {
+                        return Err(error);
+                    }
+                    carry_sort_keys(&mut query)?;
+                    self.rewritten_query(query, types).map_err(|_| error)
                 }
                 error => Err(error),
             },
+            Ok(plan) if self.opening.is_none() && lacks_sort_keys(&plan)? => {
+                let mut query = rewritten()?;
+                carry_sort_keys(&mut query)?;
+                Ok(self.rewritten_query(query, types)?)
+            }
             Ok(plan) => Ok(plan),
         }
     }

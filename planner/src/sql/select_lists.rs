@@ -1,8 +1,10 @@
 //! Select lists whose names DataFusion cannot resolve. That depends on the columns of the tables, so a rewritten query
-//! gets these changes only after its planning has failed.
+//! gets these changes only after a first attempt to plan it.
 
 use std::ops::ControlFlow;
 
+use datafusion::common::tree_node::TreeNodeRecursion;
+use datafusion::logical_expr::LogicalPlan;
 use datafusion::sql::sqlparser::ast::{
     ExcludeSelectItem, Expr, Ident, OrderByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
     VisitorMut,
@@ -42,15 +44,23 @@ fn hide_names(body: &mut SetExpr, sorted: &[String]) -> bool {
     }
 }
 
-/// Selects the sort keys beside `unnest`, which drops all other columns. Returns whether any key was missing.
-pub(super) fn carry_sort_keys(query: &mut Query) -> Result<bool, SqlError> {
-    let mut carrier = Carrier { has_changed: false };
-    query.walk_mut(&mut carrier).break_value().map_or(Ok(carrier.has_changed), Err)
+/// Whether a sort reads a column that its input does not have.
+pub(super) fn lacks_sort_keys(plan: &LogicalPlan) -> Result<bool, SqlError> {
+    let end = plan.apply_with_subqueries(|node| {
+        let LogicalPlan::Sort(sort) = node else { return Ok(TreeNodeRecursion::Continue) };
+        let mut read = sort.expr.iter().flat_map(|key| key.expr.column_refs());
+        let has_all = read.all(|column| sort.input.schema().has_column(column));
+        Ok(if has_all { TreeNodeRecursion::Continue } else { TreeNodeRecursion::Stop })
+    })?;
+    Ok(end == TreeNodeRecursion::Stop)
 }
 
-struct Carrier {
-    has_changed: bool,
+/// Selects the sort keys beside `unnest`, which drops all other columns.
+pub(super) fn carry_sort_keys(query: &mut Query) -> Result<(), SqlError> {
+    query.walk_mut(&mut Carrier).break_value().map_or(Ok(()), Err)
 }
+
+struct Carrier;
 
 impl VisitorMut for Carrier {
     type Break = SqlError;
@@ -60,7 +70,6 @@ impl VisitorMut for Carrier {
         if added.is_empty() {
             return ControlFlow::Continue(());
         }
-        self.has_changed = true;
         sort_outside(query, added).map_or_else(ControlFlow::Break, ControlFlow::Continue)
     }
 }

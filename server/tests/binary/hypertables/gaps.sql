@@ -8,8 +8,9 @@ SELECT host, time_bucket_gapfill(10, time), avg(v), locf(avg(v)), locf(avg(v), t
 --> b|0|1|1|1|1; b|10|-|1|1|-; b|20|-|-|1|-; b|30|-|-|1|-
 
 -- A look-up keeps its digits.
-SELECT time_bucket_gapfill(10, time, 0, 20), locf(max(v::numeric(5, 1)), (SELECT 1.234)) FROM g WHERE time = 10 GROUP BY 1 ORDER BY 1;
---> 0|1.234; 10|2.0
+SELECT time_bucket_gapfill(10, time, 0, 20), locf(max(v::numeric(5, 1)), (SELECT 1.234)), locf(max(v::numeric), '0.25')
+    FROM g WHERE time = 10 GROUP BY 1 ORDER BY 1;
+--> 0|1.234|0.25; 10|2.0|2
 
 -- The shards apply HAVING before they fill, and constants stand for values outside of the range.
 SELECT host, time_bucket_gapfill(10, time), count(DISTINCT v), locf(max(v), -1::float8), interpolate(max(v), (-10, 2.0::float8))
