@@ -3,9 +3,13 @@
 use datafusion::sql::sqlparser::tokenizer::Token;
 
 use super::parse::parse_query_statement;
-use super::statement::{Declare, Direction, Statement};
+use super::statement::{Declare, Direction, Query, Statement};
+use super::syntax::parse_query;
 use super::tokens::Cursor;
 use crate::error::SqlError;
+
+/// The cursor of `pg_dump --inserts`. Its ONLY is ignored, since a dump has no chunks and would lack their rows.
+const DUMP_CURSOR: &str = "_pg_dump_cursor";
 
 /// `DECLARE name [BINARY] [[NO] SCROLL] CURSOR [{WITH | WITHOUT} HOLD] FOR query`
 pub(super) fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
@@ -27,6 +31,12 @@ pub(super) fn declare(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let holds = cursor.eat_words(&["with", "hold"]);
     let _ = !holds && cursor.eat_words(&["without", "hold"]);
     cursor.expect_word("for")?;
+    if name == DUMP_CURSOR {
+        let kept = cursor.rest().iter().enumerate().filter(|(at, _)| !cursor.is_word_at(*at, "only"));
+        let tokens: Vec<_> = kept.map(|(_, token)| token.clone()).collect();
+        let query = Query::of_tree(parse_query(cursor.text, &tokens)?);
+        return Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into()));
+    }
     match parse_query_statement(cursor)? {
         Statement::Query(query) => Ok(Statement::Declare(Declare { name, scrolls, holds, query }.into())),
         Statement::Refused(error) => Err(error),

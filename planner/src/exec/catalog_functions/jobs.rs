@@ -249,7 +249,7 @@ pub(super) async fn alter_job_fields(call: Call) -> Answer {
     Ok(ScalarValue::List(ScalarValue::new_list_nullable(&texts, &arrow::datatypes::DataType::Utf8)))
 }
 
-/// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. The meta leader starts no job while the setting exists.
+/// `timescaledb_pre_restore()` and `timescaledb_post_restore()`. No job starts while the setting exists.
 pub(super) async fn set_restoring(is_on: bool, call: Call) -> Answer {
     call.check_superuser()?;
     call.environment.check_may_write(call.name)?;

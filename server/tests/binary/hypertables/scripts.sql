@@ -113,6 +113,13 @@ ALTER TABLE m ADD COLUMN note text;
 SELECT count(*), count(v), (SELECT count(*) FROM root) FROM ONLY pairs LEFT JOIN ONLY m ON true;
 --> 2|0|0
 
+-- pg_dump --inserts gets the rows despite ONLY.
+BEGIN;
+DECLARE _pg_dump_cursor CURSOR FOR SELECT v FROM ONLY public.m;
+FETCH 100 FROM _pg_dump_cursor;
+--> 1; 1; 1; 1; 1
+COMMIT;
+
 -- No job starts during a restore.
 SELECT timescaledb_pre_restore(), _timescaledb_functions.ping_data_node('dn1');
 --> t|t
