@@ -15,7 +15,6 @@ use super::workspace::path;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
-use crate::sql::plan::Relations;
 use crate::sql::statement::Name;
 
 impl Session {
@@ -29,10 +28,6 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("TRUNCATE TABLE")?;
         let catalog = self.catalog_now(cancel).await?;
-        if only.iter().any(|name| catalog.is_hypertable(name)) {
-            return Err(SqlError::new("42809", "cannot truncate only a hypertable")
-                .with_hint("Leave out ONLY to empty its chunks."));
-        }
         let tables = self.with_referring(names, cascade, &catalog)?;
         for table in &tables {
             catalog.check_table(table, Privileges::TRUNCATE)?;
@@ -40,6 +35,14 @@ impl Session {
             self.lock_table(table.id, None, cancel).await?;
             if self.keeps_snapshot() {
                 self.check_no_newer_rows(&path(table), cancel).await?;
+            }
+        }
+        // A parallel pg_restore sends TRUNCATE ONLY for each table that it has created.
+        for table in only.iter().filter_map(|name| catalog.resolve(name)).collect::<Vec<_>>() {
+            let moment = self.moment(cancel).await?;
+            if table.hypertable().is_some() && self.has_rows(&table, &moment, cancel).await? {
+                return Err(SqlError::new("42809", "cannot truncate only a hypertable")
+                    .with_hint("Leave out ONLY to empty its chunks."));
             }
         }
         self.empty_tables(&tables, cancel).await?;
