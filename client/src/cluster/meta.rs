@@ -37,7 +37,7 @@ pub struct MetaClient(Arc<Inner>);
 struct Inner {
     channels: Channels,
     members: Mutex<Members>,
-    /// Address of the last member that answered as the leader.
+    /// Address of the member whose catalog is followed, until another one answers as the leader.
     confirmed: watch::Sender<String>,
     timestamps: Mutex<TimestampQueue>,
     proposals: Mutex<(u64, u64)>,
@@ -355,14 +355,12 @@ impl MetaClient {
         }
     }
 
-    /// Waits until any call finds a new leader that is not at `address`.
+    /// Waits until any call from now on finds a leader that is not at `address`. That may be the last leader that
+    /// answered a call: a node that makes few calls misses whole reigns.
     pub(super) async fn wait_for_other_leader(&self, address: &str) {
-        let mut confirmed = self.0.confirmed.subscribe();
-        while confirmed.changed().await.is_ok() {
-            if *confirmed.borrow() != address {
-                return;
-            }
-        }
+        self.0.confirmed.send_replace(address.to_owned());
+        // The sender lives as long as `self`.
+        let _ = self.0.confirmed.subscribe().wait_for(|leader| leader != address).await;
     }
 
     fn confirm(&self, leader: String) {

@@ -3,6 +3,7 @@
 use std::pin::Pin;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use futures::FutureExt;
 use meridian_proto::wire::meta_server::{Meta, MetaServer};
 use tokio_stream::Stream;
 use tonic::transport::Server;
@@ -173,4 +174,14 @@ async fn a_refusal_of_the_catalog_is_the_answer_whatever_was_lost_before() {
     let treat = |number| if number == 0 { Treatment::Unknown } else { Treatment::Refuse };
     let (proposed, _) = propose(LONG, treat).await;
     assert_eq!(proposed.unwrap_err().sqlstate(), "42P07");
+}
+
+#[tokio::test]
+async fn a_leader_that_is_elected_again_ends_the_watch_at_another_member() {
+    let meta = MetaClient::new(Channels::default(), Vec::new());
+    meta.confirm("first".to_owned());
+    let mut found = Box::pin(meta.wait_for_other_leader("second"));
+    assert!(found.as_mut().now_or_never().is_none(), "an old answer tells nothing");
+    meta.confirm("first".to_owned());
+    assert!(found.now_or_never().is_some());
 }
