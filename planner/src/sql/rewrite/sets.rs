@@ -98,7 +98,7 @@ fn plain(arguments: &[FunctionArg]) -> Option<Vec<Expr>> {
 /// Rewrites a call in FROM as a subquery.
 pub(super) fn in_from(table: &mut TableFactor) -> Result<(), SqlError> {
     let Some((function, items, alias)) = parts_of(table) else { return Ok(()) };
-    // In FROM the call might also run for rows that WHERE rejects, and a drop cannot be taken back.
+    // In FROM the call might also run for rows that WHERE rejects.
     if function == "drop_chunks" {
         return Err(
             SqlError::unsupported("drop_chunks in FROM takes only constants").with_hint("Call it in the SELECT list.")
