@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use futures::FutureExt;
 use futures::future::{BoxFuture, Shared};
-use meridian_client::cluster::{CatalogView, Cluster, MetaClient};
+use meridian_client::cluster::{CatalogView, CatalogWatch, Cluster, MetaClient};
 use meridian_engine::{ChunkSpec, Shard, SortKey};
 use meridian_proto::catalog::{Chunk, ChunkState, Table};
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, NodeId, Refusal, SchemaVersion, Ts};
@@ -191,7 +191,7 @@ impl Office {
         let leads = self.leads(&seat.chunk);
         self.opening(&seat.chunk, leads.then_some(seat.table.schema.version), || {
             let oracle = leads.then(|| Arc::clone(&self.oracle));
-            open(self.node, oracle, Arc::clone(&self.locks), seat.clone()).boxed()
+            open(self.node, self.cluster.catalog.clone(), oracle, Arc::clone(&self.locks), seat.clone()).boxed()
         })
     }
 
@@ -296,7 +296,13 @@ impl Seat {
 }
 
 /// Opens an active chunk. Only its primary has an `oracle`.
-async fn open(node: NodeId, oracle: Option<Arc<Oracle>>, locks: Arc<Locks>, seat: Seat) -> Result<(), Refusal> {
+async fn open(
+    node: NodeId,
+    catalog: CatalogWatch,
+    oracle: Option<Arc<Oracle>>,
+    locks: Arc<Locks>,
+    seat: Seat,
+) -> Result<(), Refusal> {
     // R3: the timestamp is asked for only after the epoch is known. Any read at a lower timestamp went through the
     // former primary and is in order with its writes.
     let max_read = match oracle {
@@ -308,6 +314,12 @@ async fn open(node: NodeId, oracle: Option<Arc<Oracle>>, locks: Arc<Locks>, seat
         // A follower begins with a copy.
         if shard.role(id).is_none() && !spec.replicas.in_sync.contains(&node) {
             return Ok(());
+        }
+        // A later epoch may have begun during the wait for the timestamp, and found nothing to open. A replica created
+        // now would stay in the old epoch, and ignore its primary for ever.
+        let (asked, current) = (spec.replicas.epoch, catalog.current().chunk(id).map(|chunk| chunk.epoch));
+        if let Some(current) = current.filter(|current| *current > asked && shard.role(id).is_none()) {
+            return Err(Refusal::StaleEpoch { chunk: id, asked, current });
         }
         // The catalog allocates a chunk without its nodes, so the first opening may come in any epoch.
         let opened = shard.create_chunk(spec).await;
