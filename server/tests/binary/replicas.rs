@@ -169,14 +169,14 @@ async fn rotten_and_old_replicas_are_replaced() {
     cluster.assert_no_panic();
 }
 
-#[tokio::test]
-async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
+/// An access node and two data nodes, with the proxy before each of them.
+fn start_behind_proxies(folder: &Path) -> (Cluster, Proxy, [Proxy; 2]) {
     let advertise = |proxy: &Proxy| format!("--set=cluster.advertise={}", proxy.address());
-    let (folder, meta, proxies) = (tempfile::tempdir().unwrap(), Proxy::start(), [Proxy::start(), Proxy::start()]);
+    let (meta, proxies) = (Proxy::start(), [Proxy::start(), Proxy::start()]);
     let mut cluster = Cluster::start_with(1, 0, &[&advertise(&meta)]);
     meta.lead_to(&cluster.access[0].cluster_address());
     for (name, proxy) in ["dn1", "dn2"].into_iter().zip(&proxies) {
-        let (folder, join) = (folder.path().join(name), vec![meta.address()]);
+        let (folder, join) = (folder.join(name), vec![meta.address()]);
         let flags = vec![advertise(proxy), "--shards=1".to_owned(), FLAGS[0].to_owned()];
         let mut node = Node::new(NodeSpec { role: "data", name: name.to_owned(), folder, join, flags });
         proxy.lead_to(&node.cluster_address());
@@ -184,6 +184,27 @@ async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
         cluster.data.push(node);
     }
     cluster.wait_ready();
+    (cluster, meta, proxies)
+}
+
+#[tokio::test]
+async fn a_primary_that_is_replaced_before_it_opens_a_new_chunk_gets_a_copy() {
+    let folder = tempfile::tempdir().unwrap();
+    let (cluster, meta, _proxies) = start_behind_proxies(folder.path());
+    let sql = cluster.connect().await;
+    create_on(&sql, "t", &["dn1", "dn2"]).await;
+    // The node hears of the new chunk, but gets the timestamp for its office only after the failover.
+    meta.make_mute(cluster.data[primary_of(&cluster, &sql, "t").await].process_id());
+    sql.run("INSERT INTO t VALUES ('2000-01-08', 2), ('2000-01-15', 3)").await;
+    meta.hear();
+    until_whole(&sql).await;
+    assert_eq!(sql.rows("SELECT v FROM t ORDER BY v").await, ["1", "2", "3"]);
+}
+
+#[tokio::test]
+async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
+    let folder = tempfile::tempdir().unwrap();
+    let (cluster, meta, proxies) = start_behind_proxies(folder.path());
     let sql = cluster.connect().await;
     create_on(&sql, "t", &["dn1", "dn2"]).await;
 

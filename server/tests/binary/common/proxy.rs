@@ -26,7 +26,9 @@ struct Shared {
     connections: Mutex<Vec<Arc<AtomicBool>>>,
     /// Process that gets no answers; 0: none.
     deaf: AtomicU32,
-    bytes: Arc<AtomicUsize>,
+    /// Process whose requests do not arrive; 0: none.
+    mute: AtomicU32,
+    bytes: AtomicUsize,
 }
 
 impl Proxy {
@@ -64,6 +66,11 @@ impl Proxy {
         self.shared.deaf.store(process, Ordering::Release);
     }
 
+    /// A process whose open streams go on, and whose requests are held back until [`Self::hear`].
+    pub fn make_mute(&self, process: u32) {
+        self.shared.mute.store(process, Ordering::Release);
+    }
+
     /// Bytes that have passed, in both directions.
     pub fn bytes(&self) -> usize {
         self.shared.bytes.load(Ordering::Acquire)
@@ -71,6 +78,7 @@ impl Proxy {
 
     pub fn hear(&self) {
         self.shared.deaf.store(0, Ordering::Release);
+        self.shared.mute.store(0, Ordering::Release);
     }
 }
 
@@ -85,8 +93,11 @@ impl Shared {
         self.connections.lock().unwrap().push(Arc::clone(&is_silent));
         let (Ok(client_too), Ok(server_too)) = (client.try_clone(), server.try_clone()) else { return };
         let (requests, answers, shared) = (Arc::clone(&is_silent), is_silent, Arc::clone(self));
-        let bytes = Arc::clone(&self.bytes);
-        std::thread::spawn(move || pump(client, server, &bytes, || requests.load(Ordering::Acquire)));
+        let upstream = Arc::clone(self);
+        std::thread::spawn(move || {
+            let is_held = || requests.load(Ordering::Acquire) || upstream.mute.load(Ordering::Acquire) == owner;
+            pump(client, server, &upstream.bytes, is_held);
+        });
         std::thread::spawn(move || {
             let is_held = || answers.load(Ordering::Acquire) || shared.deaf.load(Ordering::Acquire) == owner;
             pump(server_too, client_too, &shared.bytes, is_held);
