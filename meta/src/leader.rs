@@ -176,8 +176,14 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
     let mut ticks = tokio::time::interval(TICK.min(dead_after / 4));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reign: Option<Reign> = None;
+    let mut listening_since = Instant::now();
     loop {
+        let asleep_since = Instant::now();
         ticks.tick().await;
+        // A leader that rested or stood still has missed heartbeats. The silence of nodes then says nothing about them.
+        if group.is_resting() || asleep_since.elapsed() > dead_after * 3 / 4 {
+            listening_since = Instant::now();
+        }
         let now_reign = group.reign();
         if now_reign != reign {
             reign = now_reign;
@@ -187,7 +193,8 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
             continue;
         }
         let nodes: Vec<Node> = group.read(|state| state.catalog.nodes().map(|node| Node::clone(node)).collect());
-        let changes = judge(Instant::now(), dead_after, &nodes, &mut observed.signs());
+        let mut changes = judge(Instant::now(), dead_after, &nodes, &mut observed.signs());
+        changes.retain(|(_, state)| *state != NodeState::Dead || listening_since.elapsed() > dead_after);
         let is_late = |id: &NodeId| observed.sign(*id).is_none_or(|sign| sign.at.elapsed() > dead_after / 2);
         let doubtful = nodes.iter().map(|node| node.id).filter(is_late).collect();
         record(group, changes, doubtful).await;

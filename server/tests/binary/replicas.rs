@@ -217,6 +217,23 @@ async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
 }
 
 #[tokio::test]
+async fn a_leader_that_stood_still_counts_only_dead_nodes_as_dead() {
+    let mut cluster = Cluster::start_with(1, 2, &FLAGS);
+    let sql = cluster.connect().await;
+    create_on(&sql, "t", &["dn1", "dn2"]).await;
+    let deaths = |cluster: &Cluster| cluster.access[0].log().matches("state=\"dead\"").count();
+    let before = deaths(&cluster);
+
+    cluster.access[0].signal(libc::SIGSTOP);
+    cluster.data[1].kill();
+    // The length of the pause is the fault.
+    tokio::time::sleep(meridian_meta::leader::DEAD_AFTER * 2).await;
+    cluster.access[0].signal(libc::SIGCONT);
+    sql.wait_for("SELECT node_name FROM meridian_information.nodes WHERE state = 'down'", &["dn2"]).await;
+    assert_eq!(deaths(&cluster) - before, 1);
+}
+
+#[tokio::test]
 async fn a_table_with_replicas_outlives_a_holder_without_them() {
     let mut cluster = Cluster::start_with(1, 4, &FLAGS);
     let (committed, failed, reader) = (cluster.connect().await, cluster.connect().await, cluster.connect().await);
