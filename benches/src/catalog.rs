@@ -5,6 +5,7 @@ use std::time::Instant;
 use meridian_client::cluster::CatalogView;
 use meridian_meta::catalog::plan::Heard;
 use meridian_meta::catalog::{Catalog, Outcome};
+use meridian_meta::log::{CatalogImage, ImageFile};
 use meridian_proto::catalog::{CatalogDelta, Cell, NodeRole};
 use meridian_proto::command::{Command, CreateHypertable, CreateTable, JoinNode, Reply};
 use meridian_proto::placement::{NodeChange, PlacementCommand};
@@ -42,10 +43,13 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
     }
     apply(&mut catalog, Command::Placement(PlacementCommand::AlterNode { node, change: NodeChange::Lost(true) }))?;
     let health = times.of("plan of the repair", || catalog.plan(&Heard::default(), true)).health;
-    let image = times.of("encode an image", || catalog.encode());
-    times.of("decode an image", || Catalog::decode(&image))?;
+    let folder = tempfile::tempdir()?;
+    let (file, image) = (ImageFile::new(folder.path()), CatalogImage { catalog, ..CatalogImage::default() });
+    times.of("save an image", || file.save(&image))?;
+    times.of("read an image", || file.read())?;
     times.0.extend([
-        Figure::new("image", image.len() as f64 / 1e6, "MB"),
+        Figure::new("image", file.path().metadata()?.len() as f64 / 1e6, "MB"),
+        Figure::new("longest piece", image.pieces().map(|piece| piece.len()).max().unwrap_or(0) as f64 / 1e3, "kB"),
         Figure::new("lost a copy", health.under_replicated as f64, "chunks"),
         Figure::new("without a primary after the entry", health.unavailable as f64, "chunks"),
     ]);

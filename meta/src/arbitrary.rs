@@ -2,9 +2,9 @@
 //! members store and send. The only possible results are values, refusals and errors.
 
 use crate::catalog::{Catalog, Proposal};
-use crate::log::{CatalogImage, decode_entry, encode_entry};
+use crate::log::{CatalogImage, ImageDecoder, decode_entry, encode_entry};
 
-/// Byte 0 selects how the rest is read: as a log entry, as an image file, as a catalog in an image, or as proposals.
+/// Byte 0 selects how the rest is read: as a log entry, as an image, as a catalog in an image, or as proposals.
 /// Each proposal follows its length (2 bytes, little endian), and all are applied in order.
 pub fn meta_arbitrary(bytes: &[u8]) {
     let Some((kind, rest)) = bytes.split_first() else { return };
@@ -15,9 +15,11 @@ pub fn meta_arbitrary(bytes: &[u8]) {
             }
         }
         1 => {
-            if let Ok(image) = CatalogImage::decode(rest) {
-                let encoded = image.encode().expect("what was read is written");
-                assert_eq!(CatalogImage::decode(&encoded), Ok(image), "an image is read as it was written");
+            let mut decoder = ImageDecoder::default();
+            if let Ok(Some(image)) = CatalogImage::decode_v1(rest).map(Some).or_else(|_| decoder.add(rest)) {
+                let again = image.pieces().try_fold(None, |_, piece| decoder.add(&piece));
+                let again = again.ok().flatten().expect("what was written is read");
+                assert!(again.pieces().eq(image.pieces()), "an image is read as it was written");
             }
         }
         2 => {

@@ -4,7 +4,7 @@
 //!
 //! ```text
 //! meta/vote                          one record, replaced by rename
-//! meta/image                         one record, replaced by rename
+//! meta/image                         a record for each piece, replaced by rename
 //! meta/log/00000000000000000001.log  records: head, entry, entry ...; the name is the index of the first entry
 //! meta/reserve                       zeros: space for entries when the disk is full
 //! ```
@@ -12,6 +12,7 @@
 mod encoding;
 mod files;
 mod image;
+mod image_file;
 mod images;
 mod purge;
 mod reserve;
@@ -26,7 +27,8 @@ use std::path::{Path, PathBuf};
 
 pub use encoding::{COMMAND_BYTES_MAX, decode_entry, encode_entry};
 pub use files::{read_whole, write_whole};
-pub use image::{CatalogImage, ImageFile};
+pub use image::{CatalogImage, ImageDecoder};
+pub use image_file::ImageFile;
 pub use images::Images;
 pub use segment::LogFiles;
 pub use space::DiskSpace;

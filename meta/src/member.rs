@@ -336,7 +336,7 @@ fn check_whole(folder: &Path, identity: Option<&Identity>, opened: &Opened) -> R
     let has_vote = opened.store.vote().is_some();
     let lost = match identity {
         // The log belongs to a node whose identity was lost. Another node must not take it over.
-        None => (has_vote || opened.image.is_some()).then_some("identity"),
+        None => (has_vote || opened.images.saved().is_some()).then_some("identity"),
         // A voter that has lost its vote could vote twice in a term.
         Some(identity) => (identity.stage == Stage::Settled && !has_vote).then_some("vote"),
     };

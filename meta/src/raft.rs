@@ -30,7 +30,7 @@ use tokio::time::Instant;
 
 use crate::catalog::{Answer, Proposal};
 use crate::error::MetaError;
-use crate::log::{EntryId, LogStore, Opened, Vote};
+use crate::log::{CatalogImage, EntryId, LogStore, Opened, Vote};
 
 openraft::declare_raft_types!(
     /// Our types, as openraft needs them.
@@ -40,7 +40,7 @@ openraft::declare_raft_types!(
         NodeId = u64,
         Node = BasicNode,
         Entry = openraft::Entry<TypeConfig>,
-        SnapshotData = Vec<u8>,
+        SnapshotData = Arc<CatalogImage>,
 );
 
 /// A proposal in its form in the log: an encoded `ProposeRequest`.
@@ -59,7 +59,7 @@ pub(crate) struct Applied {
 const ENTRIES_PER_MESSAGE: u64 = 256;
 /// Entries that are kept although an image includes them, for members that are a little behind.
 const ENTRIES_KEPT: u64 = 1000;
-/// Longest transfer of an image to a member.
+/// Longest wait for the answer to a piece of an image. The last piece is answered when the image is saved.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// Longest wait for Raft to publish the state that it found on disk.
@@ -156,13 +156,10 @@ struct Inner {
 
 impl Group {
     /// Starts this member on the contents of its folder.
-    ///
-    /// # Errors
-    /// When the image is unreadable.
     pub async fn start(options: GroupOptions, opened: Opened) -> Result<Self, MetaError> {
         let config = Arc::new(config(&options)?);
         let book = AddressBook::default();
-        let machine = Machine::open(opened.image, opened.images, book.clone())?;
+        let machine = Machine::new(opened.images, book.clone());
         let published = machine.published();
         let expelled = Expelled::default();
         let node = options.start.node;
@@ -555,12 +552,6 @@ impl Group {
         // An error means that Raft has already stopped.
         let _ = self.0.raft.shutdown().await;
         self.0.store.close().await;
-    }
-
-    /// Starts to make an image.
-    pub async fn make_image(&self) {
-        // Triggering a snapshot fails only if the member is stopping.
-        let _ = self.0.raft.trigger().snapshot().await;
     }
 }
 

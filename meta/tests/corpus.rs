@@ -86,8 +86,8 @@ fn seeds() -> Vec<(String, Vec<u8>)> {
     let members = Members { voters: vec![BTreeSet::from([1, 2])], addresses: BTreeMap::from([(1, "a:1".to_owned())]) };
     let entry = Entry { id: EntryId { term: 1, node: 1, index: 9 }, payload: Payload::Members(members.clone()) };
     seeds.push(("entry-members".to_owned(), [vec![0], encode_entry(&entry)].concat()));
-    let image = CatalogImage { last: Some(entry.id), members_set_by: None, members, catalog: catalog.encode() };
-    seeds.push(("image".to_owned(), [vec![1], image.encode().unwrap()].concat()));
+    let image = CatalogImage { last: Some(entry.id), members_set_by: None, members, catalog: catalog.clone() };
+    seeds.push(("image-piece".to_owned(), [vec![1], image.pieces().next().unwrap()].concat()));
     seeds.push(("catalog".to_owned(), [vec![2], catalog.encode()].concat()));
     seeds.push(("proposals".to_owned(), all));
     seeds

@@ -466,6 +466,9 @@ async fn a_new_member_gets_an_image_when_the_log_is_gone() {
     node.ready().await;
     let mut lab = Lab { nodes: vec![node] };
     let client = lab.client();
+    // The image takes several pieces.
+    let long = Command::SetSetting { name: "long".into(), value: Some("x".repeat(1 << 20)) };
+    client.propose(long, deadline()).await.unwrap();
     for number in 0..100 {
         client.propose(create_table(&format!("t{number}")), deadline()).await.unwrap();
     }

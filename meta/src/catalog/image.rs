@@ -90,11 +90,10 @@ struct AnswerMessage {
 }
 
 impl Catalog {
-    /// The whole catalog as bytes.
-    #[must_use]
-    pub fn encode(&self) -> Vec<u8> {
+    /// The catalog as short messages: its counters, then one message for each proposer and each object.
+    pub fn messages(&self) -> impl Iterator<Item = Vec<u8>> + Send + '_ {
         let counters = self.counters;
-        let message = CatalogMessage {
+        let head = CatalogMessage {
             version: self.version.0,
             counters: Some(CountersMessage {
                 oid: counters.oid,
@@ -107,16 +106,24 @@ impl Catalog {
             }),
             nouns: Vec::new(),
             oracle_upto: self.oracle_upto.0,
-            producers: self.proposals.producers.iter().map(|(id, answered)| encode_producer(*id, answered)).collect(),
+            producers: Vec::new(),
             marks: self.marks.iter().map(|(node, mark)| MarkMessage { node: node.0, mark: mark.0 }).collect(),
         };
-        // Messages in a row read as one, so the objects are appended in pieces and never all copied at once.
-        let mut bytes = message.encode_to_vec();
-        for piece in self.pieces() {
-            let nouns = piece.iter().map(Message::encode_to_vec).collect();
-            bytes.extend(CatalogMessage { nouns, ..CatalogMessage::default() }.encode_to_vec());
-        }
-        bytes
+        let producers = self.proposals.producers.iter().map(|(id, answered)| CatalogMessage {
+            producers: vec![encode_producer(*id, answered)],
+            ..CatalogMessage::default()
+        });
+        let nouns = self.nouns().map(|noun| CatalogMessage {
+            nouns: vec![wire::Noun::from(noun).encode_to_vec()],
+            ..CatalogMessage::default()
+        });
+        std::iter::once(head).chain(producers).chain(nouns).map(|message| message.encode_to_vec())
+    }
+
+    /// The whole catalog as one message. Messages in a row read as one.
+    #[must_use]
+    pub fn encode(&self) -> Vec<u8> {
+        self.messages().flatten().collect()
     }
 
     /// All objects, a limited number at a time.
@@ -132,9 +139,15 @@ impl Catalog {
     /// # Errors
     /// When the bytes are no catalog, or the catalog violates an invariant.
     pub fn decode(bytes: &[u8]) -> Result<Self, ImageError> {
-        let message = CatalogMessage::decode(bytes).map_err(|error| ImageError(error.to_string()))?;
-        let counters = message.counters.ok_or_else(|| ImageError("no counters".to_owned()))?;
-        let mut catalog = Self {
+        let mut decoder = CatalogDecoder::default();
+        decoder.add(bytes)?;
+        decoder.finish()
+    }
+
+    /// A catalog without objects, from the first message.
+    fn from_head(message: &CatalogMessage) -> Result<Self, ImageError> {
+        let counters = message.counters.as_ref().ok_or_else(|| ImageError("no counters".to_owned()))?;
+        Ok(Self {
             version: CatalogVersion(message.version),
             counters: Counters {
                 oid: counters.oid,
@@ -146,20 +159,9 @@ impl Catalog {
                 job: counters.job.max(FIRST_JOB - 1),
             },
             oracle_upto: Ts(message.oracle_upto),
-            marks: message.marks.into_iter().map(|m| (NodeId(m.node), StartMark(m.mark))).collect(),
+            marks: message.marks.iter().map(|m| (NodeId(m.node), StartMark(m.mark))).collect(),
             ..Self::default()
-        };
-        for noun in message.nouns {
-            let noun = wire::Noun::decode(noun.as_slice()).map_err(|error| ImageError(error.to_string()))?;
-            catalog.put(Noun::try_from(noun).map_err(|error| ImageError(error.to_string()))?);
-        }
-        for producer in message.producers {
-            let (id, answered) = decode_producer(producer)?;
-            catalog.proposals.producers.insert(id, answered);
-        }
-        catalog.changed.clear();
-        catalog.validate().map_err(ImageError)?;
-        Ok(catalog)
+        })
     }
 
     fn put(&mut self, noun: Noun) {
@@ -178,6 +180,37 @@ impl Catalog {
             Noun::Comment(comment) => self.put_comment(comment),
             Noun::Job(job) => self.put_job(job),
         }
+    }
+}
+
+/// Builds a catalog from the output of [`Catalog::messages`], one message at a time.
+#[derive(Default)]
+pub struct CatalogDecoder(Option<Catalog>);
+
+impl CatalogDecoder {
+    pub fn add(&mut self, bytes: &[u8]) -> Result<(), ImageError> {
+        let message = CatalogMessage::decode(bytes).map_err(|error| ImageError(error.to_string()))?;
+        let catalog = match &mut self.0 {
+            Some(catalog) => catalog,
+            None => self.0.insert(Catalog::from_head(&message)?),
+        };
+        for noun in message.nouns {
+            let noun = wire::Noun::decode(noun.as_slice()).map_err(|error| ImageError(error.to_string()))?;
+            catalog.put(Noun::try_from(noun).map_err(|error| ImageError(error.to_string()))?);
+        }
+        for producer in message.producers {
+            let (id, answered) = decode_producer(producer)?;
+            catalog.proposals.producers.insert(id, answered);
+        }
+        catalog.changed.clear();
+        Ok(())
+    }
+
+    /// Returns the catalog, unless it violates an invariant.
+    pub fn finish(self) -> Result<Catalog, ImageError> {
+        let catalog = self.0.ok_or_else(|| ImageError("no message".to_owned()))?;
+        catalog.validate().map_err(ImageError)?;
+        Ok(catalog)
     }
 }
 

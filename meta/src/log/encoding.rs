@@ -129,10 +129,6 @@ pub fn decode_entry(bytes: &[u8]) -> Option<Entry> {
     Some(Entry { id: message.id?.into(), payload })
 }
 
-pub(super) fn encode_members(members: &Members) -> Vec<u8> {
-    MembersMessage::from(members.clone()).encode_to_vec()
-}
-
 pub(super) fn decode_members(bytes: &[u8]) -> Option<Members> {
     MembersMessage::decode(bytes).ok().map(Into::into)
 }

@@ -1,8 +1,8 @@
-//! Small files of one or a few records, which are replaced as a whole. A new file is written beside the old one, synced
-//! and renamed, and the folder is synced. After a power cut the file therefore has either its old or its new content.
+//! Files of records that are replaced as a whole. A new file is written beside the old one, synced and renamed, and the
+//! folder is synced. After a power cut the file therefore has either its old or its new content.
 
 use std::fs::{self, File};
-use std::io::{ErrorKind, Write};
+use std::io::{ErrorKind, Read, Write};
 use std::path::Path;
 
 use meridian_proto::frame;
@@ -15,13 +15,13 @@ use super::LogError;
 /// When a write or sync fails. The file then has its old or its new content; after an error for a full disk, the old
 /// one.
 pub fn write_whole(path: &Path, kind: u8, payload: &[u8]) -> Result<(), LogError> {
-    write_records(path, &[(kind, payload)])
+    write_records(path, kind, [payload])
 }
 
-/// Replaces the file's content by these records, given as type and payload. Otherwise like [`write_whole`].
-pub fn write_records(path: &Path, records: &[(u8, &[u8])]) -> Result<(), LogError> {
+/// Replaces the file's content by a record for each payload. Otherwise like [`write_whole`].
+pub fn write_records(path: &Path, kind: u8, payloads: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<(), LogError> {
     let beside = path.with_extension("new");
-    let written = write_beside(&beside, records);
+    let written = write_beside(&beside, kind, payloads);
     if written.as_ref().is_err_and(LogError::is_disk_full) {
         // Frees the space of the unfinished file. If it cannot be removed, the next attempt overwrites it.
         let _ = fs::remove_file(&beside);
@@ -31,10 +31,11 @@ pub fn write_records(path: &Path, records: &[(u8, &[u8])]) -> Result<(), LogErro
     sync_parent(path)
 }
 
-fn write_beside(beside: &Path, records: &[(u8, &[u8])]) -> Result<(), LogError> {
+fn write_beside(beside: &Path, kind: u8, payloads: impl IntoIterator<Item: AsRef<[u8]>>) -> Result<(), LogError> {
     let mut file = File::create(beside).map_err(LogError::writing("create", beside))?;
-    for (kind, payload) in records {
-        file.write_all(&frame::header(*kind, &[payload])).map_err(LogError::writing("write", beside))?;
+    for payload in payloads {
+        let payload = payload.as_ref();
+        file.write_all(&frame::header(kind, &[payload])).map_err(LogError::writing("write", beside))?;
         file.write_all(payload).map_err(LogError::writing("write", beside))?;
     }
     // The new file is not in its place yet, so a sync that fails on a full disk can be retried, unlike one of the log:
@@ -44,31 +45,57 @@ fn write_beside(beside: &Path, records: &[(u8, &[u8])]) -> Result<(), LogError> 
 
 /// The type and payload of the file's only record; `None` when the file does not exist.
 pub fn read_whole(path: &Path) -> Result<Option<(u8, Vec<u8>)>, LogError> {
-    let Some(records) = read_records(path)? else { return Ok(None) };
-    match <[_; 1]>::try_from(records) {
-        Ok([only]) => Ok(Some(only)),
-        Err(_) => Err(LogError::damaged(path, 0, "the file holds more than one record")),
-    }
+    let Some(mut records) = Records::open(path)? else { return Ok(None) };
+    let only = records.read()?;
+    records.finish().map(|()| Some(only))
 }
 
-/// A record's type and payload.
-pub type Record = (u8, Vec<u8>);
+/// Reads a file one record at a time.
+pub struct Records<'a> {
+    path: &'a Path,
+    file: File,
+    position: u64,
+}
 
-/// All records of the file, at least one; `None` when the file does not exist.
-pub fn read_records(path: &Path) -> Result<Option<Vec<Record>>, LogError> {
-    let bytes = match fs::read(path) {
-        Ok(bytes) => bytes,
-        Err(error) if error.kind() == ErrorKind::NotFound => return Ok(None),
-        Err(error) => return Err(LogError::io("read", path)(error)),
-    };
-    let (mut records, mut position) = (Vec::new(), 0);
-    while position < bytes.len() || records.is_empty() {
-        let record = frame::decode(&bytes[position..]);
-        let record = record.map_err(|error| LogError::damaged(path, position as u64, error))?;
-        records.push((record.kind, record.payload.to_vec()));
-        position += record.frame_bytes();
+impl<'a> Records<'a> {
+    /// `None` when the file does not exist.
+    pub fn open(path: &'a Path) -> Result<Option<Self>, LogError> {
+        match File::open(path) {
+            Ok(file) => Ok(Some(Self { path, file, position: 0 })),
+            Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+            Err(error) => Err(LogError::io("read", path)(error)),
+        }
     }
-    Ok(Some(records))
+
+    /// Offset of the next record.
+    pub fn position(&self) -> u64 {
+        self.position
+    }
+
+    /// The type and payload of the next record. A file that ends before it is damaged.
+    pub fn read(&mut self) -> Result<(u8, Vec<u8>), LogError> {
+        let damaged = |error| LogError::damaged(self.path, self.position, error);
+        let mut bytes = Vec::new();
+        self.fill(&mut bytes, frame::FRAME_HEADER_BYTES)?;
+        let (kind, length) = frame::decode_header(&bytes).map_err(damaged)?;
+        self.fill(&mut bytes, length)?;
+        frame::decode(&bytes).map_err(damaged)?;
+        self.position += bytes.len() as u64;
+        bytes.drain(..frame::FRAME_HEADER_BYTES);
+        Ok((kind, bytes))
+    }
+
+    /// Checks that the file ends here.
+    pub fn finish(self) -> Result<(), LogError> {
+        match self.fill(&mut Vec::new(), 1)? {
+            0 => Ok(()),
+            _ => Err(LogError::damaged(self.path, self.position, "bytes follow the last record")),
+        }
+    }
+
+    fn fill(&self, bytes: &mut Vec<u8>, count_max: usize) -> Result<usize, LogError> {
+        (&self.file).take(count_max as u64).read_to_end(bytes).map_err(LogError::io("read", self.path))
+    }
 }
 
 /// Makes the name of a file durable, by a sync of its folder.

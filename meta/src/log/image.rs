@@ -1,26 +1,22 @@
-//! The image file: the catalog as of one entry. With it, the log up to that entry can be deleted.
+//! An image: the catalog as of one entry. With it, the log up to that entry can be deleted.
 //!
-//! Its payload is an [`ImageV1`] in rkyv's archived form. That type is never changed; a later form gets a new type and
-//! a new record type. A payload that is longer than a record is cut into several records. All but the last have the
-//! type [`IMAGE_PART`].
+//! An image is saved and sent as the same row of pieces, so its bytes are never whole in memory. Each piece has the
+//! checksum of all pieces before it. A missing piece, or one of another image, is therefore noticed.
 
-use std::path::{Path, PathBuf};
-
+use prost::Message;
+use prost::bytes::{Buf, BufMut, Bytes, BytesMut};
 use rkyv::rancor;
 use rkyv::util::AlignedVec;
 
-use super::encoding::{decode_members, encode_members};
-use super::files::{read_records, write_records};
-use super::{EntryId, LogError, Members};
+use super::encoding::{EntryIdMessage, MembersMessage, decode_members};
+use super::{EntryId, Members};
+use crate::catalog::Catalog;
+use crate::catalog::image::CatalogDecoder;
 
-/// Record type of an [`ImageV1`], or of its last part.
-const IMAGE_V1: u8 = 1;
-/// Record type of a part that is followed by another one.
-const IMAGE_PART: u8 = 2;
-/// Longest part. 64 MiB hold about 600,000 chunks.
-const PART_BYTES_MAX: usize = 64 << 20;
+/// Bytes of the catalog in one piece. That is 6,000 chunks, few enough to encode between two heartbeats.
+const PIECE_BYTES_MAX: usize = 256 << 10;
 
-/// The catalog as of one entry.
+/// The catalog as of one entry. Clones share the catalog's objects.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CatalogImage {
     /// The last entry that the image includes.
@@ -28,12 +24,49 @@ pub struct CatalogImage {
     /// The entry that set the current members.
     pub members_set_by: Option<EntryId>,
     pub members: Members,
-    /// The output of `Catalog::encode`.
-    pub catalog: Vec<u8>,
+    pub catalog: Catalog,
 }
 
-/// The archived form of an image. Positions are (term, node, index). (0, 0, 0) means none, since the first term is 1.
-#[derive(rkyv::Archive, rkyv::Serialize, rkyv::Deserialize)]
+/// Builds an image from its pieces. A first piece starts a new image, and an error drops the unfinished one.
+#[derive(Default)]
+pub struct ImageDecoder(Option<Unfinished>);
+
+#[derive(Default)]
+struct Unfinished {
+    head: ImageHead,
+    catalog: CatalogDecoder,
+    /// The beginning of a message that the next piece continues.
+    rest: BytesMut,
+    checksum: u32,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct Piece {
+    /// Present in the first piece only.
+    #[prost(message, optional, tag = "1")]
+    head: Option<ImageHead>,
+    /// CRC-32C of all earlier pieces.
+    #[prost(fixed32, tag = "2")]
+    checksum_before: u32,
+    /// A stretch of the catalog's messages, each behind its length. A piece may end within a message.
+    #[prost(bytes = "bytes", tag = "3")]
+    catalog: Bytes,
+    #[prost(bool, tag = "4")]
+    is_last: bool,
+}
+
+#[derive(Clone, PartialEq, Message)]
+struct ImageHead {
+    #[prost(message, optional, tag = "1")]
+    last: Option<EntryIdMessage>,
+    #[prost(message, optional, tag = "2")]
+    members_set_by: Option<EntryIdMessage>,
+    #[prost(message, required, tag = "3")]
+    members: MembersMessage,
+}
+
+/// A whole image as 0.1.0 saved and sent it. Positions are (term, node, index).
+#[derive(rkyv::Archive, rkyv::Deserialize)]
 struct ImageV1 {
     last: (u64, u64, u64),
     has_last: bool,
@@ -44,161 +77,144 @@ struct ImageV1 {
     catalog: Vec<u8>,
 }
 
-#[derive(Clone, Debug)]
-pub struct ImageFile {
-    path: PathBuf,
-}
-
-impl ImageFile {
-    #[must_use]
-    pub fn new(folder: &Path) -> Self {
-        Self { path: folder.join("image") }
-    }
-
-    #[must_use]
-    pub fn path(&self) -> &Path {
-        &self.path
-    }
-
-    pub fn read(&self) -> Result<Option<CatalogImage>, LogError> {
-        let Some(records) = read_records(&self.path)? else { return Ok(None) };
-        let damaged = |what: String| LogError::damaged(&self.path, 0, what);
-        let (mut bytes, last) = (Vec::new(), records.len() - 1);
-        for (number, (kind, payload)) in records.into_iter().enumerate() {
-            if kind > IMAGE_PART {
-                return Err(LogError::Newer { path: self.path.clone(), found: kind.into(), known: IMAGE_PART.into() });
-            }
-            if (kind == IMAGE_V1) != (number == last) {
-                return Err(damaged(format!("part {number} of {last} is missing or is not the last one")));
-            }
-            bytes.extend(payload);
-        }
-        CatalogImage::decode(&bytes).map(Some).map_err(damaged)
-    }
-
-    /// Writes the image. Returns once it is durable.
-    pub fn save(&self, image: &CatalogImage) -> Result<(), LogError> {
-        self.save_in_parts(image, PART_BYTES_MAX)
-    }
-
-    fn save_in_parts(&self, image: &CatalogImage, part_bytes_max: usize) -> Result<(), LogError> {
-        let bytes = image.encode().map_err(|what| LogError::damaged(&self.path, 0, what))?;
-        let mut records: Vec<_> = bytes.chunks(part_bytes_max).map(|part| (IMAGE_PART, part)).collect();
-        if let Some((kind, _)) = records.last_mut() {
-            *kind = IMAGE_V1;
-        }
-        write_records(&self.path, &records)
-    }
-}
-
 impl CatalogImage {
-    /// Encodes the image in the form that is stored and sent to other members.
-    pub fn encode(&self) -> Result<Vec<u8>, String> {
-        let image = ImageV1 {
-            last: raw(self.last),
-            has_last: self.last.is_some(),
-            members_set_by: raw(self.members_set_by),
-            has_members: self.members_set_by.is_some(),
-            members: encode_members(&self.members),
-            catalog: self.catalog.clone(),
-        };
-        let bytes = rkyv::to_bytes::<rancor::Error>(&image).map_err(|error| error.to_string())?;
-        Ok(bytes.into_vec())
+    /// The image's pieces. Each is encoded when it is asked for.
+    pub fn pieces(&self) -> impl Iterator<Item = Vec<u8>> + Send + '_ {
+        self.pieces_of(PIECE_BYTES_MAX)
     }
 
-    /// Reads the output of [`CatalogImage::encode`], after checking the bytes.
-    pub fn decode(bytes: &[u8]) -> Result<Self, String> {
+    pub(super) fn pieces_of(&self, bytes_max: usize) -> impl Iterator<Item = Vec<u8>> + Send + '_ {
+        let mut head = Some(ImageHead {
+            last: self.last.map(Into::into),
+            members_set_by: self.members_set_by.map(Into::into),
+            members: self.members.clone().into(),
+        });
+        let (mut messages, mut pending, mut checksum_before) = (self.catalog.messages().fuse(), BytesMut::new(), 0);
+        std::iter::from_fn(move || {
+            // Bytes beyond the piece show that another piece follows.
+            while pending.len() <= bytes_max
+                && let Some(message) = messages.next()
+            {
+                pending.put_u32_le(u32::try_from(message.len()).expect("an object is shorter than 4 GiB"));
+                pending.put_slice(&message);
+            }
+            if pending.is_empty() {
+                return None;
+            }
+            let catalog = pending.split_to(pending.len().min(bytes_max)).freeze();
+            let piece = Piece { head: head.take(), checksum_before, catalog, is_last: pending.is_empty() };
+            let bytes = piece.encode_to_vec();
+            checksum_before = crc32c::crc32c_append(checksum_before, &bytes);
+            Some(bytes)
+        })
+    }
+
+    /// Reads an image of version 1, after checking the bytes.
+    pub fn decode_v1(bytes: &[u8]) -> Result<Self, String> {
         let mut aligned: AlignedVec = AlignedVec::with_capacity(bytes.len());
         aligned.extend_from_slice(bytes);
         let image = rkyv::from_bytes::<ImageV1, rancor::Error>(&aligned).map_err(|error| error.to_string())?;
+        let entry_id = |(term, node, index)| EntryId { term, node, index };
         Ok(Self {
             last: image.has_last.then(|| entry_id(image.last)),
             members_set_by: image.has_members.then(|| entry_id(image.members_set_by)),
             members: decode_members(&image.members).ok_or("the members are unreadable")?,
-            catalog: image.catalog,
+            catalog: Catalog::decode(&image.catalog).map_err(|error| error.to_string())?,
         })
     }
 }
 
-fn raw(id: Option<EntryId>) -> (u64, u64, u64) {
-    id.map_or((0, 0, 0), |id| (id.term, id.node, id.index))
+impl ImageDecoder {
+    /// Adds a piece, and returns the image after its last one.
+    pub fn add(&mut self, bytes: &[u8]) -> Result<Option<CatalogImage>, String> {
+        let earlier = self.0.take();
+        let piece = Piece::decode(bytes).map_err(|error| error.to_string())?;
+        let image = piece.head.map(|head| Unfinished { head, ..Unfinished::default() }).or(earlier);
+        let image = image.filter(|image| image.checksum == piece.checksum_before);
+        let mut image = image.ok_or("a piece of the image is missing, or belongs to another image")?;
+        image.checksum = crc32c::crc32c_append(image.checksum, bytes);
+        image.add_messages(&piece.catalog)?;
+        if piece.is_last {
+            return image.finish().map(Some);
+        }
+        self.0 = Some(image);
+        Ok(None)
+    }
 }
 
-fn entry_id((term, node, index): (u64, u64, u64)) -> EntryId {
-    EntryId { term, node, index }
+impl Unfinished {
+    fn add_messages(&mut self, bytes: &[u8]) -> Result<(), String> {
+        self.rest.put_slice(bytes);
+        while let Some((length, rest)) = self.rest.split_first_chunk()
+            && let Some(message) = rest.get(..u32::from_le_bytes(*length) as usize)
+        {
+            self.catalog.add(message).map_err(|error| error.to_string())?;
+            self.rest.advance(length.len() + message.len());
+        }
+        Ok(())
+    }
+
+    fn finish(self) -> Result<CatalogImage, String> {
+        if !self.rest.is_empty() {
+            return Err("the image ends within an object".to_owned());
+        }
+        Ok(CatalogImage {
+            last: self.head.last.map(Into::into),
+            members_set_by: self.head.members_set_by.map(Into::into),
+            members: self.head.members.into(),
+            catalog: self.catalog.finish().map_err(|error| error.to_string())?,
+        })
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use meridian_proto::frame;
+pub(super) mod tests {
+    use meridian_proto::command::Command;
 
     use super::*;
 
-    fn image() -> CatalogImage {
-        let id = EntryId { term: 3, node: 1, index: 900 };
-        CatalogImage {
-            last: Some(id),
-            members_set_by: Some(EntryId { index: 5, ..id }),
-            members: Members {
-                voters: vec![[1, 2, 3].into()],
-                addresses: [(1, "a:1".to_owned()), (4, "b:1".to_owned())].into(),
-            },
-            catalog: b"nouns".to_vec(),
+    /// An image whose catalog has one setting with this value.
+    pub fn image(value: &str) -> CatalogImage {
+        let (id, mut catalog) = (EntryId { term: 3, node: 1, index: 900 }, Catalog::default());
+        catalog.apply(1, Command::SetSetting { name: "a".into(), value: Some(value.into()) }).unwrap();
+        catalog.take_changed();
+        let addresses = [(1, "a:1".to_owned()), (4, "b:1".to_owned())].into();
+        let members = Members { voters: vec![[1, 2, 3].into()], addresses };
+        CatalogImage { last: Some(id), members_set_by: Some(EntryId { index: 5, ..id }), members, catalog }
+    }
+
+    fn decode(pieces: impl IntoIterator<Item = impl AsRef<[u8]>>) -> Result<Option<CatalogImage>, String> {
+        let mut decoder = ImageDecoder::default();
+        pieces.into_iter().try_fold(None, |_, piece| decoder.add(piece.as_ref()))
+    }
+
+    #[test]
+    fn pieces_may_end_at_any_byte() {
+        for image in [image("value"), CatalogImage::default()] {
+            for bytes_max in 1..60 {
+                assert_eq!(decode(image.pieces_of(bytes_max)), Ok(Some(image.clone())), "{bytes_max}");
+            }
         }
     }
 
     #[test]
-    fn an_image_is_read_back() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = ImageFile::new(folder.path());
-        assert_eq!(file.read().unwrap(), None);
-        file.save(&image()).unwrap();
-        assert_eq!(file.read().unwrap(), Some(image()));
-        file.save(&CatalogImage::default()).unwrap();
-        assert_eq!(file.read().unwrap(), Some(CatalogImage::default()));
-    }
-
-    #[test]
-    fn an_image_longer_than_a_record_is_saved_in_parts() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = ImageFile::new(folder.path());
-        for part_bytes in [1, 7, 100, 10_000] {
-            file.save_in_parts(&image(), part_bytes).unwrap();
-            assert_eq!(file.read().unwrap(), Some(image()), "{part_bytes}");
-        }
-        file.save_in_parts(&image(), 40).unwrap();
-        let bytes = std::fs::read(file.path()).unwrap();
-        for length in 0..bytes.len() {
-            std::fs::write(file.path(), &bytes[..length]).unwrap();
-            assert!(file.read().is_err(), "{length} of {} bytes", bytes.len());
-        }
-        for part in 0..2 {
-            let part_bytes = frame::FRAME_HEADER_BYTES + 40;
-            let without = [&bytes[..part * part_bytes], &bytes[(part + 1) * part_bytes..]].concat();
-            std::fs::write(file.path(), without).unwrap();
-            assert!(file.read().is_err(), "without part {part}");
-        }
-    }
-
-    #[test]
-    fn every_flipped_bit_of_an_image_is_noticed() {
-        let folder = tempfile::tempdir().unwrap();
-        let file = ImageFile::new(folder.path());
-        file.save_in_parts(&image(), 40).unwrap();
-        let bytes = std::fs::read(file.path()).unwrap();
-        for bit in 0..bytes.len() * 8 {
-            let mut damaged = bytes.clone();
-            damaged[bit / 8] ^= 1 << (bit % 8);
-            std::fs::write(file.path(), damaged).unwrap();
-            assert!(file.read().is_err(), "bit {bit}");
-        }
+    fn an_image_arrives_whole_or_not_at_all() {
+        let long = |letter: &str| image(&letter.repeat(2 * PIECE_BYTES_MAX));
+        let [a, b] = ["a", "b"].map(|letter| long(letter).pieces().collect::<Vec<_>>());
+        assert!(a.iter().all(|piece| piece.len() < PIECE_BYTES_MAX + 100), "a long object is cut too");
+        assert!(decode([&a[1], &a[2]]).is_err());
+        assert!(decode([&a[0], &a[2]]).is_err());
+        assert!(decode([&a[0], &a[1], &a[1], &a[2]]).is_err());
+        assert!(decode([&a[0], &b[1], &a[2]]).is_err());
+        assert_eq!(decode([&a[0], &a[1]]), Ok(None));
+        assert!(decode([&b[0], &a[0], &a[1], &a[2]]) == Ok(Some(long("a"))));
     }
 
     #[test]
     fn random_bytes_of_a_peer_are_an_error_and_no_panic() {
         for length in 0..200 {
             let bytes: Vec<u8> = (0..length).map(|n| (n * 37 + length) as u8).collect();
-            assert!(CatalogImage::decode(&bytes).is_err(), "{length}");
+            assert!(CatalogImage::decode_v1(&bytes).is_err() && decode([bytes]).is_err(), "{length}");
         }
     }
 }

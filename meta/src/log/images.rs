@@ -11,14 +11,16 @@ use super::{CatalogImage, ImageFile, LogError, LogStore};
 pub struct Images {
     file: ImageFile,
     store: LogStore,
-    /// Index of the last entry in the saved image. Locked while an image is written.
-    saved: Arc<Mutex<Option<u64>>>,
+    /// Locked while an image is written.
+    writing: Arc<Mutex<()>>,
+    /// The image in the file. It shares all unchanged objects with the member's catalog.
+    saved: Arc<Mutex<Option<Arc<CatalogImage>>>>,
 }
 
 impl Images {
     #[must_use]
-    pub fn new(file: ImageFile, store: LogStore, current: Option<&CatalogImage>) -> Self {
-        Self { file, store, saved: Arc::new(Mutex::new(index_of(current))) }
+    pub fn new(file: ImageFile, store: LogStore, saved: Option<CatalogImage>) -> Self {
+        Self { file, store, writing: Arc::default(), saved: Arc::new(Mutex::new(saved.map(Arc::new))) }
     }
 
     #[must_use]
@@ -29,21 +31,23 @@ impl Images {
     /// Saves the image. Returns once it, or a newer one, is durable.
     pub fn save(&self, image: &CatalogImage) -> Result<(), LogError> {
         let index = index_of(Some(image));
-        let mut saved = self.saved.lock().unwrap_or_else(PoisonError::into_inner);
-        if index < *saved {
+        let _writing = self.writing.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = self.saved();
+        if index < index_of(before.as_deref()) {
             return Ok(());
         }
         self.file.save(image)?;
-        *saved = index;
-        drop(saved);
+        *self.saved.lock().unwrap_or_else(PoisonError::into_inner) = Some(Arc::new(image.clone()));
         if let Some(index) = index {
             self.store.note_image(index);
         }
         Ok(())
     }
 
-    pub fn read(&self) -> Result<Option<CatalogImage>, LogError> {
-        self.file.read()
+    /// The newest durable image.
+    #[must_use]
+    pub fn saved(&self) -> Option<Arc<CatalogImage>> {
+        self.saved.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 }
 
@@ -66,12 +70,14 @@ mod tests {
         };
         opened.images.save(&image(20)).unwrap();
         opened.images.clone().save(&image(10)).unwrap();
-        assert_eq!(opened.images.read().unwrap(), Some(image(20)));
+        assert_eq!(opened.images.file.read().unwrap(), Some(image(20)));
+        assert_eq!(opened.images.saved().as_deref(), Some(&image(20)));
         opened.images.save(&image(30)).unwrap();
         opened.store.close().await;
         let opened = LogStore::open(folder.path()).unwrap();
         opened.images.save(&image(25)).unwrap();
-        assert_eq!(opened.images.read().unwrap(), Some(image(30)));
+        assert_eq!(opened.images.file.read().unwrap(), Some(image(30)));
+        assert_eq!(opened.images.saved().as_deref(), Some(&image(30)));
         opened.store.close().await;
     }
 }

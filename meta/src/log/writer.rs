@@ -76,7 +76,6 @@ enum Operation {
 /// The contents of a folder, with its log opened.
 pub struct Opened {
     pub store: LogStore,
-    pub image: Option<CatalogImage>,
     pub images: Images,
     /// Bytes of a torn append that were cut off.
     pub torn_bytes: u64,
@@ -121,8 +120,8 @@ impl LogStore {
             .map_err(LogError::io("start the writer of", folder))?;
         let (folder, memory, operations) = (folder.to_owned(), Mutex::new(memory), Mutex::new(sender));
         let store = Self(Arc::new(Inner { folder, memory, operations, space }));
-        let images = Images::new(image_file, store.clone(), image.as_ref());
-        Ok(Opened { store, image, images, torn_bytes })
+        let images = Images::new(image_file, store.clone(), image);
+        Ok(Opened { store, images, torn_bytes })
     }
 
     #[must_use]

@@ -27,7 +27,7 @@ pub(super) async fn ask_peers(identity: &Identity, options: &MemberOptions) -> R
 /// Refuses the folder in the same way, by its own catalog and the access nodes in it.
 pub(super) async fn ask_known(identity: &Identity, options: &MemberOptions, opened: &Opened) -> Result<(), MetaError> {
     let start = identity.next_start(random_mark()?);
-    let catalog = access_catalog(opened)?;
+    let catalog = access_catalog(opened);
     let own_name = catalog.node(identity.node).map(|node| node.name.as_str());
     let against = other_name(own_name, &options.name).or_else(|| catalog.objection(&start));
     against.map_or(Ok(()), |reason| Err(refused(options, &reason)))?;
@@ -97,11 +97,10 @@ fn other_name(known: Option<&str>, name: &str) -> Option<String> {
 }
 
 /// The catalog from the folder's image and log. All commands count, since the ids of nodes depend on chunks.
-fn access_catalog(opened: &Opened) -> Result<Catalog, MetaError> {
-    let image = opened.image.as_ref();
-    let decoded = image.map(|image| Catalog::decode(&image.catalog)).transpose();
-    let mut catalog = decoded.map_err(|error| MetaError::Identity(error.to_string()))?.unwrap_or_default();
-    let after = image.and_then(|image| image.last).map_or(0, |last| last.index + 1);
+fn access_catalog(opened: &Opened) -> Catalog {
+    let image = opened.images.saved().unwrap_or_default();
+    let mut catalog = image.catalog.clone();
+    let after = image.last.map_or(0, |last| last.index + 1);
     for entry in opened.store.entries(after.., usize::MAX) {
         if let Payload::Command(bytes) = &entry.payload
             && let Some(proposal) = Proposal::decode(bytes)
@@ -110,7 +109,7 @@ fn access_catalog(opened: &Opened) -> Result<Catalog, MetaError> {
             let _ = catalog.apply_proposal(entry.id.index, proposal);
         }
     }
-    Ok(catalog)
+    catalog
 }
 
 #[cfg(test)]

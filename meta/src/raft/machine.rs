@@ -19,8 +19,7 @@ use super::addresses::AddressBook;
 use super::storage::{from_raft_membership, to_raft_membership};
 use super::{Applied, TypeConfig, to_entry_id, to_raft_id};
 use crate::catalog::{Answer, Catalog, History, Proposal};
-use crate::error::MetaError;
-use crate::log::{CatalogImage, EntryId, Images, LogError, Members};
+use crate::log::{CatalogImage, EntryId, Images, Members};
 
 /// Pause between two attempts to save an image on a full disk.
 const WAIT_FOR_SPACE: Duration = Duration::from_secs(1);
@@ -82,33 +81,27 @@ pub(super) struct Machine {
 
 impl Machine {
     /// Starts from the state in the image.
-    pub(super) fn open(
-        image: Option<CatalogImage>,
-        images: Images,
-        book: AddressBook,
-    ) -> std::result::Result<Self, MetaError> {
-        let damaged = |what| LogError::Damaged { path: images.path().to_owned(), position: 0, what };
-        let state = image.as_ref().map(State::from_image).transpose().map_err(damaged)?.unwrap_or_default();
+    pub(super) fn new(images: Images, book: AddressBook) -> Self {
+        let state = images.saved().as_deref().map(State::from_image).unwrap_or_default();
         learn_all(&state.catalog, &book);
         let progress = watch::Sender::new(state.progress());
         let published = Arc::new(Published { state: RwLock::new(state), progress });
-        Ok(Self { published, images, book })
+        Self { published, images, book }
     }
 
     pub(super) fn published(&self) -> Arc<Published> {
         Arc::clone(&self.published)
     }
 
-    /// Saves an image and returns it in openraft's form. Waits while the disk is full; the log is kept meanwhile.
-    async fn save(&self, image: CatalogImage) -> Result<Snapshot<TypeConfig>> {
+    /// Saves an image. Waits while the disk is full; the log is kept meanwhile.
+    async fn save(&self, image: &Arc<CatalogImage>) -> Result<()> {
         let failed = |error: AnyError| StorageError::from(StorageIOError::write_snapshot(None, error));
-        let image = Arc::new(image);
         let mut is_waiting = false;
         loop {
-            let (images, content) = (self.images.clone(), Arc::clone(&image));
+            let (images, content) = (self.images.clone(), Arc::clone(image));
             let saved = tokio::task::spawn_blocking(move || images.save(&content)).await;
             match saved.map_err(|error| failed(AnyError::new(&error)))? {
-                Ok(()) => return to_snapshot(&image).map_err(|what| failed(AnyError::error(what))),
+                Ok(()) => return Ok(()),
                 Err(error) if error.is_disk_full() => {
                     if !std::mem::replace(&mut is_waiting, true) {
                         warn!(%error, "the image of the catalog waits for space");
@@ -122,15 +115,14 @@ impl Machine {
 }
 
 impl State {
-    fn from_image(image: &CatalogImage) -> std::result::Result<Self, String> {
-        let catalog = Catalog::decode(&image.catalog).map_err(|error| error.to_string())?;
-        Ok(Self {
-            history: History::starting_at(catalog.version()),
-            catalog,
+    fn from_image(image: &CatalogImage) -> Self {
+        Self {
+            history: History::starting_at(image.catalog.version()),
+            catalog: image.catalog.clone(),
             applied: image.last,
             members_set_by: image.members_set_by,
             members: image.members.clone(),
-        })
+        }
     }
 
     fn image(&self) -> CatalogImage {
@@ -138,7 +130,7 @@ impl State {
             last: self.applied,
             members_set_by: self.members_set_by,
             members: self.members.clone(),
-            catalog: self.catalog.encode(),
+            catalog: self.catalog.clone(),
         }
     }
 
@@ -202,7 +194,8 @@ fn learn_all(catalog: &Catalog, book: &AddressBook) {
     }
 }
 
-fn to_snapshot(image: &CatalogImage) -> std::result::Result<Snapshot<TypeConfig>, String> {
+/// An image in openraft's form.
+pub(super) fn to_snapshot(image: Arc<CatalogImage>) -> Snapshot<TypeConfig> {
     let last = image.last.unwrap_or_default();
     let membership = to_raft_membership(image.members.clone());
     let meta = SnapshotMeta {
@@ -210,20 +203,14 @@ fn to_snapshot(image: &CatalogImage) -> std::result::Result<Snapshot<TypeConfig>
         last_membership: StoredMembership::new(image.members_set_by.map(to_raft_id), membership),
         snapshot_id: format!("{}-{}-{}", last.term, last.node, last.index),
     };
-    Ok(Snapshot { meta, snapshot: Box::new(image.encode()?) })
-}
-
-/// Decodes the snapshot in a leader's message.
-pub(super) fn from_bytes(bytes: &[u8]) -> std::result::Result<Snapshot<TypeConfig>, String> {
-    to_snapshot(&CatalogImage::decode(bytes)?)
+    Snapshot { meta, snapshot: Box::new(image) }
 }
 
 impl RaftSnapshotBuilder<TypeConfig> for Machine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>> {
-        let published = self.published();
-        let image = tokio::task::spawn_blocking(move || published.read(State::image)).await;
-        let image = image.map_err(|error| StorageIOError::write_snapshot(None, AnyError::new(&error)))?;
-        self.save(image).await
+        let image = Arc::new(self.published.read(State::image));
+        self.save(&image).await?;
+        Ok(to_snapshot(image))
     }
 }
 
@@ -251,32 +238,25 @@ impl RaftStateMachine<TypeConfig> for Machine {
         Self { published: Arc::new(published), ..self.clone() }
     }
 
-    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Vec<u8>>> {
+    async fn begin_receiving_snapshot(&mut self) -> Result<Box<Arc<CatalogImage>>> {
         Ok(Box::default())
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta<u64, BasicNode>, snapshot: Box<Vec<u8>>) -> Result<()> {
-        let unreadable = |what: String| StorageIOError::read_snapshot(Some(meta.signature()), AnyError::error(what));
-        // A million chunks take seconds to decode, and would hold up the heartbeats on this thread.
-        let decoded = tokio::task::spawn_blocking(move || {
-            let image = CatalogImage::decode(&snapshot)?;
-            drop(snapshot);
-            State::from_image(&image).map(|state| (state, image))
-        });
-        let (state, image) = decoded.await.map_err(|error| unreadable(error.to_string()))?.map_err(unreadable)?;
-        self.save(image).await?;
-        learn_all(&state.catalog, &self.book);
-        self.published.change(|current| *current = state);
+    async fn install_snapshot(
+        &mut self,
+        _: &SnapshotMeta<u64, BasicNode>,
+        image: Box<Arc<CatalogImage>>,
+    ) -> Result<()> {
+        self.save(&image).await?;
+        learn_all(&image.catalog, &self.book);
+        let state = State::from_image(&image);
+        let before = self.published.change(|current| std::mem::replace(current, state));
+        // Freeing a million chunks would hold up the heartbeats on this thread.
+        tokio::task::spawn_blocking(move || drop(before));
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot<TypeConfig>>> {
-        let images = self.images.clone();
-        let failed = |error: AnyError| StorageError::from(StorageIOError::read_snapshot(None, error));
-        let image = tokio::task::spawn_blocking(move || images.read())
-            .await
-            .map_err(|error| failed(AnyError::new(&error)))?
-            .map_err(|error| failed(AnyError::new(&error)))?;
-        image.map(|image| to_snapshot(&image)).transpose().map_err(|what| failed(AnyError::error(what)))
+        Ok(self.images.saved().map(to_snapshot))
     }
 }

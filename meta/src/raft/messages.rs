@@ -1,6 +1,6 @@
 //! openraft's requests and answers as prost messages, for `RaftRequest.body`.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use meridian_proto::start::HeardStart;
 use meridian_proto::{Incarnation, Refusal, StartMark, wire};
@@ -8,17 +8,15 @@ use openraft::Raft;
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use prost::Message;
 
-use super::machine::from_bytes;
+use super::machine::to_snapshot;
 use super::storage::{from_raft_entry, from_raft_vote, to_raft_entry, to_raft_vote};
 use super::{TypeConfig, to_entry_id, to_raft_id};
-use crate::log::{EntryId, Vote, decode_entry, encode_entry};
+use crate::log::{CatalogImage, EntryId, ImageDecoder, Vote, decode_entry, encode_entry};
 
 /// Values of `RaftRequest.kind`.
 pub(super) const APPEND: u32 = 1;
 pub(super) const VOTE: u32 = 2;
 pub(super) const SNAPSHOT: u32 = 3;
-/// Longest piece of an image in one message.
-const PIECE_BYTES_MAX: usize = 1 << 20;
 
 #[derive(Clone, PartialEq, Message)]
 struct IdMessage {
@@ -134,42 +132,28 @@ struct SnapshotMessage {
     envelope: Option<EnvelopeMessage>,
     #[prost(message, optional, tag = "2")]
     vote: Option<BallotMessage>,
-    /// A piece of a catalog image, encoded as on disk.
-    #[prost(bytes = "vec", tag = "3")]
-    image: Vec<u8>,
-    /// Bytes of the image before and after this piece.
-    #[prost(uint64, tag = "4")]
-    offset: u64,
-    #[prost(uint64, tag = "5")]
-    rest: u64,
-    /// CRC-32C of the whole image. Absent in releases that sent images whole.
-    #[prost(fixed32, optional, tag = "6")]
-    checksum: Option<u32>,
+    /// A whole image, from a leader that still runs 0.1.0.
+    #[prost(bytes = "vec", optional, tag = "3")]
+    whole: Option<Vec<u8>>,
+    /// A piece of an image, encoded as on disk.
+    #[prost(bytes = "vec", tag = "4")]
+    piece: Vec<u8>,
 }
 
-/// The pieces of an image that have arrived.
+/// The image that a leader is sending.
 #[derive(Default)]
-pub(super) struct ArrivingImage(Mutex<Vec<u8>>);
+pub(super) struct ArrivingImage(Arc<Mutex<ImageDecoder>>);
 
 impl ArrivingImage {
     /// Adds a piece, and returns the image after its last one. After an error the leader starts again.
-    fn add(&self, piece: &SnapshotMessage) -> Result<Option<Vec<u8>>, Refusal> {
-        let mut bytes = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if piece.offset == 0 {
-            bytes.clear();
-        }
-        if piece.offset != bytes.len() as u64 {
-            return Err(Refusal::Unavailable("a piece of the image is missing".to_owned()));
-        }
-        bytes.extend_from_slice(&piece.image);
-        if piece.rest > 0 {
-            return Ok(None);
-        }
-        let image = std::mem::take(&mut *bytes);
-        if piece.checksum.is_some_and(|checksum| checksum != crc32c::crc32c(&image)) {
-            return Err(Refusal::Unavailable("pieces of two images were mixed".to_owned()));
-        }
-        Ok(Some(image))
+    async fn add(&self, message: SnapshotMessage) -> Result<Option<CatalogImage>, Refusal> {
+        let decoder = Arc::clone(&self.0);
+        // After the last piece the whole catalog is validated, which would hold up the heartbeats on this thread.
+        let decoded = tokio::task::spawn_blocking(move || match message.whole {
+            Some(whole) => CatalogImage::decode_v1(&whole).map(Some),
+            None => decoder.lock().unwrap_or_else(PoisonError::into_inner).add(&message.piece),
+        });
+        decoded.await.map_err(stopped)?.map_err(Refusal::Protocol)
     }
 }
 
@@ -238,25 +222,9 @@ pub(super) fn decode_vote_answer(body: &[u8]) -> Option<VoteResponse<u64>> {
     Some(VoteResponse { vote: ballot(answer.vote)?, vote_granted: answer.granted, last_log_id: last })
 }
 
-/// The messages that carry an image. Only the last one gets an answer with a body.
-pub(super) fn encode_snapshot(
-    envelope: EnvelopeMessage,
-    vote: Ballot,
-    image: Vec<u8>,
-) -> impl Iterator<Item = Vec<u8>> {
-    let checksum = Some(crc32c::crc32c(&image));
-    (0..image.len()).step_by(PIECE_BYTES_MAX).map(move |start| {
-        let end = image.len().min(start + PIECE_BYTES_MAX);
-        SnapshotMessage {
-            envelope: Some(envelope.clone()),
-            vote: Some(ballot_message(&vote)),
-            image: image[start..end].to_vec(),
-            offset: start as u64,
-            rest: (image.len() - end) as u64,
-            checksum,
-        }
-        .encode_to_vec()
-    })
+/// The message for a piece of an image. Only the last piece gets an answer with a body.
+pub(super) fn encode_snapshot(envelope: EnvelopeMessage, vote: &Ballot, piece: Vec<u8>) -> Vec<u8> {
+    SnapshotMessage { envelope: Some(envelope), vote: Some(ballot_message(vote)), whole: None, piece }.encode_to_vec()
 }
 
 pub(super) fn decode_snapshot_answer(body: &[u8]) -> Option<SnapshotResponse<u64>> {
@@ -354,32 +322,13 @@ async fn handle_vote(raft: &Raft<TypeConfig>, body: &[u8]) -> Result<Handled, Re
 }
 
 async fn handle_snapshot(raft: &Raft<TypeConfig>, arriving: &ArrivingImage, body: &[u8]) -> Result<Handled, Refusal> {
-    let Ok(message) = SnapshotMessage::decode(body) else { return malformed() };
-    let Some(image) = arriving.add(&message)? else {
-        return Ok(Handled { body: Vec::new(), sender: sender(message.envelope), heard_leader: false });
+    let Ok(mut message) = SnapshotMessage::decode(body) else { return malformed() };
+    let Some(vote) = ballot(message.vote.take()) else { return malformed() };
+    let sender = sender(message.envelope.take());
+    let Some(image) = arriving.add(message).await? else {
+        return Ok(Handled { body: Vec::new(), sender, heard_leader: false });
     };
-    let (Some(vote), Ok(snapshot)) = (ballot(message.vote), from_bytes(&image)) else { return malformed() };
-    let response = raft.install_full_snapshot(vote, snapshot).await.map_err(stopped)?;
-    let heard_leader = response.vote == vote;
+    let response = raft.install_full_snapshot(vote, to_snapshot(Arc::new(image))).await.map_err(stopped)?;
     let answer = SnapshotAnswer { vote: Some(ballot_message(&response.vote)) };
-    Ok(Handled { body: answer.encode_to_vec(), sender: sender(message.envelope), heard_leader })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn an_image_arrives_in_pieces_or_not_at_all() {
-        let image = |byte| vec![byte; PIECE_BYTES_MAX * 2 + 1];
-        let pieces = |byte| -> Vec<_> {
-            let bodies = encode_snapshot(EnvelopeMessage::default(), Ballot::new(1, 1), image(byte));
-            bodies.map(|body| SnapshotMessage::decode(&body[..]).unwrap()).collect()
-        };
-        let (a, b, arriving) = (pieces(1), pieces(2), ArrivingImage::default());
-        let send = |pieces: &[&SnapshotMessage]| pieces.iter().try_fold(None, |_, piece| arriving.add(piece));
-        assert!(send(&[&a[0], &a[2]]).is_err());
-        assert!(send(&[&a[0], &b[1], &a[2]]).is_err());
-        assert_eq!(send(&[&b[0], &a[0], &a[1], &a[2]]), Ok(Some(image(1))));
-    }
+    Ok(Handled { body: answer.encode_to_vec(), sender, heard_leader: response.vote == vote })
 }

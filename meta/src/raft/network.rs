@@ -15,6 +15,7 @@ use openraft::network::{Backoff, RPCOption, RaftNetwork, RaftNetworkFactory};
 use openraft::raft::{AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, VoteRequest, VoteResponse};
 use openraft::{AnyError, BasicNode, Snapshot, Vote};
 use tokio::sync::watch;
+use tracing::info;
 
 use super::TypeConfig;
 use super::addresses::AddressBook;
@@ -162,10 +163,13 @@ impl RaftNetwork<TypeConfig> for Peer {
     ) -> Result<SnapshotResponse<u64>, StreamingError<TypeConfig, Fatal<u64>>> {
         self.check_awake()?;
         let sending = async {
-            let mut answer = Vec::new();
-            for body in messages::encode_snapshot(self.envelope(), vote, *snapshot.snapshot) {
+            let (mut answer, mut pieces, mut bytes) = (Vec::new(), 0, 0);
+            for piece in snapshot.snapshot.pieces() {
+                (pieces, bytes) = (pieces + 1, bytes + piece.len());
+                let body = messages::encode_snapshot(self.envelope(), &vote, piece);
                 answer = self.send(messages::SNAPSHOT, body, option.hard_ttl()).await?;
             }
+            info!(to = self.node, pieces, bytes, "sent an image of the catalog");
             Ok::<_, tonic::Status>(answer)
         };
         let answer = tokio::select! {

@@ -20,7 +20,7 @@ impl openraft::testing::StoreBuilder<TypeConfig, RaftStorage, Machine, tempfile:
 fn build() -> (tempfile::TempDir, RaftStorage, Machine) {
     let folder = tempfile::tempdir().unwrap();
     let opened = LogStore::open(folder.path()).unwrap();
-    let machine = Machine::open(opened.image, opened.images, AddressBook::default()).unwrap();
+    let machine = Machine::new(opened.images, AddressBook::default());
     (folder, RaftStorage(opened.store), machine)
 }
 

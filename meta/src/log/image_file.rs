@@ -1,0 +1,113 @@
+//! The image file: a record for each piece of an image. The record type is the format version.
+
+use std::path::{Path, PathBuf};
+
+use super::files::{Records, write_records};
+use super::{CatalogImage, ImageDecoder, LogError};
+
+/// Record type of a whole image, as 0.1.0 wrote it.
+const WHOLE: u8 = 1;
+/// Record type of a piece.
+const PIECE: u8 = 2;
+
+#[derive(Clone, Debug)]
+pub struct ImageFile {
+    path: PathBuf,
+}
+
+impl ImageFile {
+    #[must_use]
+    pub fn new(folder: &Path) -> Self {
+        Self { path: folder.join("image") }
+    }
+
+    #[must_use]
+    pub fn path(&self) -> &Path {
+        &self.path
+    }
+
+    pub fn read(&self) -> Result<Option<CatalogImage>, LogError> {
+        let Some(mut records) = Records::open(&self.path)? else { return Ok(None) };
+        let mut decoder = ImageDecoder::default();
+        loop {
+            let position = records.position();
+            let decoded = match records.read()? {
+                (WHOLE, payload) => CatalogImage::decode_v1(&payload).map(Some),
+                (PIECE, payload) => decoder.add(&payload),
+                (kind, _) => {
+                    return Err(LogError::Newer { path: self.path.clone(), found: kind.into(), known: PIECE.into() });
+                }
+            };
+            if let Some(image) = decoded.map_err(|what| LogError::damaged(&self.path, position, what))? {
+                return records.finish().map(|()| Some(image));
+            }
+        }
+    }
+
+    /// Writes the image, one piece at a time. Returns once it is durable.
+    pub fn save(&self, image: &CatalogImage) -> Result<(), LogError> {
+        write_records(&self.path, PIECE, image.pieces())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::image::tests::image;
+    use super::*;
+
+    #[test]
+    fn an_image_is_read_back() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = ImageFile::new(folder.path());
+        assert_eq!(file.read().unwrap(), None);
+        for image in [image(&"long".repeat(200_000)), CatalogImage::default()] {
+            file.save(&image).unwrap();
+            assert!(file.read().unwrap() == Some(image));
+        }
+    }
+
+    #[test]
+    fn every_cut_and_every_flipped_bit_is_noticed() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = ImageFile::new(folder.path());
+        write_records(file.path(), PIECE, image("value").pieces_of(12)).unwrap();
+        assert_eq!(file.read().unwrap(), Some(image("value")));
+        let bytes = std::fs::read(file.path()).unwrap();
+        let is_damage = |bytes: &[u8]| {
+            std::fs::write(file.path(), bytes).unwrap();
+            matches!(file.read(), Err(LogError::Damaged { .. }))
+        };
+        assert!(is_damage(&bytes.repeat(2)));
+        for length in 0..bytes.len() {
+            assert!(is_damage(&bytes[..length]), "{length} of {} bytes", bytes.len());
+        }
+        for bit in 0..bytes.len() * 8 {
+            let mut flipped = bytes.clone();
+            flipped[bit / 8] ^= 1 << (bit % 8);
+            assert!(is_damage(&flipped), "bit {bit}");
+        }
+    }
+
+    #[test]
+    fn a_newer_format_is_refused_by_name() {
+        let folder = tempfile::tempdir().unwrap();
+        let file = ImageFile::new(folder.path());
+        write_records(file.path(), PIECE + 1, [b"later"]).unwrap();
+        assert!(file.read().unwrap_err().to_string().ends_with("has format version 3, this program reads up to 2"));
+    }
+
+    #[test]
+    fn the_released_format_is_read_and_saved_again() {
+        let released = ImageFile::new(&Path::new(env!("CARGO_MANIFEST_DIR")).join("fixtures/0.1.0"));
+        let image = released.read().unwrap().unwrap();
+        assert_eq!(image.last.map(|last| last.index), Some(9999));
+        assert_eq!(image.members.voters, [[1].into()]);
+        let chunks = image.catalog.nouns().filter(|noun| matches!(noun, meridian_proto::catalog::Noun::Chunk(_)));
+        assert_eq!(chunks.count(), 4);
+
+        let folder = tempfile::tempdir().unwrap();
+        let file = ImageFile::new(folder.path());
+        file.save(&image).unwrap();
+        assert_eq!(file.read().unwrap(), Some(image));
+    }
+}
