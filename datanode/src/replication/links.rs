@@ -25,7 +25,7 @@ use super::peers::{Peers, Phase};
 /// Bytes that wait for one node: two of the longest records. Pending records share their bytes with the queue.
 const QUEUE_BYTES_MAX: usize = 128 << 20;
 /// Size at which a batch takes no further message. The receiver handles one batch while the next one travels.
-const BATCH_BYTES: usize = 1 << 20;
+pub(super) const BATCH_BYTES: usize = 1 << 20;
 const RECONNECT_PAUSE: Duration = Duration::from_millis(50);
 
 pub struct Links {

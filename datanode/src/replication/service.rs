@@ -3,16 +3,20 @@
 use std::sync::Arc;
 
 use futures::future::{join_all, try_join_all};
+use futures::stream::FusedStream;
+use futures::{FutureExt, StreamExt, TryStreamExt};
 use meridian_client::cluster::CatalogView;
 use meridian_engine::Shard;
 use meridian_engine::replica::Message;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::wire::replication_server::Replication;
 use meridian_proto::{ChunkId, NodeId, Refusal, wire};
+use prost::Message as _;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::copies::Copies;
 use super::healing::verify;
+use super::links::BATCH_BYTES;
 use super::messages::decode;
 use super::peers::{Peers, Phase};
 use super::throttle::Throttle;
@@ -53,8 +57,9 @@ impl ReplicationService {
         Self { peers, copies }
     }
 
-    async fn take_batches(&self, mut batches: Streaming<wire::ReplicaBatch>) -> Result<(), Refusal> {
-        while let Some(batch) = batches.message().await.map_err(Refusal::from_status)? {
+    async fn take_batches(&self, batches: Streaming<wire::ReplicaBatch>) -> Result<(), Refusal> {
+        let mut batches = batches.fuse();
+        while let Some(batch) = next_merged(&mut batches).await.map_err(Refusal::from_status)? {
             let (from, version) = self.peers.check(batch.envelope)?;
             let mut view = self.peers.view();
             // Writes to other chunks wait behind this batch, so a newer view is awaited only when it is needed.
@@ -107,6 +112,24 @@ impl ReplicationService {
     }
 }
 
+/// The next batch, joined with those that wait behind it. Each batch costs a round trip to the shards. After a stalled
+/// link, thousands of small ones would otherwise be taken hardly faster than new ones arrive.
+async fn next_merged(
+    batches: &mut (impl FusedStream<Item = Result<wire::ReplicaBatch, Status>> + Unpin),
+) -> Result<Option<wire::ReplicaBatch>, Status> {
+    let Some(mut merged) = batches.try_next().await? else { return Ok(None) };
+    let mut bytes = merged.encoded_len();
+    while bytes < BATCH_BYTES
+        && let Some(batch) = batches.next().now_or_never().flatten().transpose()?
+    {
+        bytes += batch.encoded_len();
+        // A stream has one sender, and its last envelope has the newest catalog version.
+        merged.envelope = batch.envelope;
+        merged.messages.extend(batch.messages);
+    }
+    Ok(Some(merged))
+}
+
 /// The message's chunk, if the view has it in the message's epoch.
 fn chunk_of<'a>(view: &'a CatalogView, message: &wire::ReplicaMessage) -> Option<&'a Arc<Chunk>> {
     let id = ChunkId(message.chunk);
@@ -125,4 +148,36 @@ async fn deliver_on(shard: Shard, from: NodeId, deliveries: Vec<Delivery>) -> Re
 fn answer(outcome: Option<Result<(), Refusal>>) -> Done {
     outcome.unwrap_or_else(|| Err(Refusal::Unavailable("the node is stopping".to_owned())))?;
     Ok(Response::new(wire::ReplicationDone {}))
+}
+
+#[cfg(test)]
+mod tests {
+    use futures::stream;
+
+    use super::*;
+
+    fn batch(number: u64) -> Result<wire::ReplicaBatch, Status> {
+        let envelope = Some(wire::Envelope { catalog_version: number, ..Default::default() });
+        Ok(wire::ReplicaBatch {
+            envelope,
+            messages: vec![wire::ReplicaMessage { chunk: number, ..Default::default() }],
+        })
+    }
+
+    #[test]
+    fn waiting_batches_are_merged_in_order_without_a_wait_for_more() {
+        let mut batches = stream::iter((1..=3).map(batch)).chain(stream::pending()).fuse();
+        let merged = next_merged(&mut batches).now_or_never().unwrap().unwrap().unwrap();
+        assert!(merged.messages.iter().map(|message| message.chunk).eq(1..=3));
+        assert_eq!(merged.envelope.unwrap().catalog_version, 3);
+    }
+
+    #[test]
+    fn a_merged_batch_ends_although_more_are_waiting() {
+        let mut batches = stream::iter((1..).map(batch)).fuse();
+        let mut next = || next_merged(&mut batches).now_or_never().unwrap().unwrap().unwrap();
+        let first = next();
+        assert!(first.encoded_len() <= BATCH_BYTES);
+        assert_eq!(next().messages[0].chunk, first.messages.len() as u64 + 1);
+    }
 }
