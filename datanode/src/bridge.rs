@@ -9,7 +9,6 @@ use std::any::Any;
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Context, Poll};
 use std::thread::JoinHandle;
@@ -38,9 +37,6 @@ const CONTROL_MESSAGES_MAX: usize = 64;
 const REPLICATION_MESSAGES_MAX: usize = 64;
 /// Longest wait for room in the mailbox before a request is refused.
 const ROOM_WAIT: Duration = Duration::from_secs(5);
-/// Interval at which a shard is checked for life, and its longest time to answer.
-const HEARTBEAT_EVERY: Duration = Duration::from_secs(1);
-const HEARTBEAT_DEADLINE: Duration = Duration::from_secs(5);
 /// Registered I/O buffers per ring. They are pinned, and an executor has three rings: 2 shards x 3 x 1 MiB. Further
 /// buffers are allocated.
 const IO_MEMORY_BYTES: usize = 1 << 20;
@@ -79,8 +75,6 @@ struct Mailbox<S> {
     replication: Arc<Semaphore>,
     scans: Arc<Semaphore>,
     scans_open: Arc<Semaphore>,
-    /// Whether the shard has not answered for [`HEARTBEAT_DEADLINE`].
-    is_silent: AtomicBool,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
@@ -166,7 +160,6 @@ where
         replication: Arc::new(Semaphore::new(REPLICATION_MESSAGES_MAX)),
         scans: Arc::new(Semaphore::new(SCANS_MAX)),
         scans_open: Arc::new(Semaphore::new(SCANS_OPEN_MAX)),
-        is_silent: AtomicBool::new(false),
         thread: Mutex::new(Some(thread)),
     };
     Ok((ShardHandle(Arc::new(mailbox)), report))
@@ -276,12 +269,6 @@ impl<S: Clone + 'static> ShardHandle<S> {
         }
     }
 
-    /// Whether the shard has not answered for [`HEARTBEAT_DEADLINE`].
-    #[must_use]
-    pub fn is_silent(&self) -> bool {
-        self.0.is_silent.load(Ordering::Relaxed)
-    }
-
     fn send(&self, message: Message<S>) -> Result<(), Refusal> {
         self.0.inbox.try_send(message).map_err(|error| match error {
             flume::TrySendError::Full(_) => Refusal::Overloaded(format!("the inbox of shard {} is full", self.0.shard)),
@@ -326,27 +313,6 @@ impl<S: Clone + 'static> ShardHandle<S> {
     fn close_rooms(&self) {
         for room in [&self.0.writes, &self.0.scans, &self.0.scans_open] {
             room.close();
-        }
-    }
-
-    /// Sends heartbeats to the shard until its inbox is closed, and logs when it does not answer.
-    pub async fn watch(self) {
-        loop {
-            tokio::time::sleep(HEARTBEAT_EVERY).await;
-            if self.0.inbox.is_disconnected() || self.0.writes.is_closed() {
-                return;
-            }
-            let mut heartbeat = std::pin::pin!(self.call(Lane::Control, |_| async { Ok(()) }));
-            let mut silent = Duration::ZERO;
-            while tokio::time::timeout(HEARTBEAT_DEADLINE, &mut heartbeat).await.is_err() {
-                silent += HEARTBEAT_DEADLINE;
-                self.0.is_silent.store(true, Ordering::Relaxed);
-                error!(shard = %self.0.shard, silent_s = silent.as_secs(), "shard does not answer");
-            }
-            if !silent.is_zero() {
-                self.0.is_silent.store(false, Ordering::Relaxed);
-                error!(shard = %self.0.shard, silent_s = silent.as_secs(), "shard answers again");
-            }
         }
     }
 }
@@ -631,34 +597,6 @@ mod tests {
         }
         assert_eq!(handle.call(Lane::Scan, |count| async move { Ok(count.get()) }).await, Ok(3 * SCANS_MAX as u64));
         stop(&handle).await;
-    }
-
-    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-    async fn a_shard_that_does_not_answer_is_known_to_be_silent_until_it_does() {
-        let handle = counter().await;
-        let watching = tokio::spawn(handle.clone().watch());
-        let (release, released) = flume::bounded::<()>(0);
-        // Blocks the whole thread, as a stuck system call would.
-        let stuck = |_| async move {
-            let _ = released.recv();
-            Ok(())
-        };
-        let stuck = handle.submit(Lane::Control, stuck).await.unwrap();
-        until(|| handle.is_silent()).await;
-        drop(release);
-        stuck.await.unwrap();
-        until(|| !handle.is_silent()).await;
-        stop(&handle).await;
-        watching.await.unwrap();
-    }
-
-    async fn until(holds: impl Fn() -> bool) {
-        let waiting = async {
-            while !holds() {
-                tokio::time::sleep(Duration::from_millis(20)).await;
-            }
-        };
-        tokio::time::timeout(Duration::from_secs(60), waiting).await.expect("in time");
     }
 
     #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

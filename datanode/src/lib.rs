@@ -8,11 +8,12 @@
 //! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
 //! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
 //! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `portions` that the gateway locks and writes.
-//! `replication` connects the replicas of a chunk on different nodes.
+//! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
 //!
 //! Modules in order; each uses only those above it.
 
 pub mod bridge;
+mod watchdog;
 mod locks;
 mod request;
 mod gates;

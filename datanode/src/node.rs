@@ -31,6 +31,7 @@ use crate::probe::{probe_io_uring, raise_open_files};
 use crate::replication::{Replication, ReplicationOptions, ReplicationService};
 use crate::scan::shard_runtime;
 use crate::service::Service;
+use crate::watchdog::Watchdog;
 
 /// Timeout for one attempt to announce the new incarnation to meta. Attempts are repeated until one succeeds.
 const START_WAIT: Duration = Duration::from_secs(5);
@@ -73,6 +74,8 @@ pub struct DataNodeOptions {
     pub memory_wait: Option<Duration>,
     /// Pause between heartbeats.
     pub heartbeat: Duration,
+    /// Time without an answer after which a shard or the disk counts as hung.
+    pub hung_after: Duration,
     pub replication: ReplicationOptions,
 }
 
@@ -99,6 +102,7 @@ pub struct DataNode {
     shards: Vec<ShardHandle<Shard>>,
     tasks: Vec<JoinHandle<()>>,
     replication: Arc<Replication>,
+    watchdog: Arc<Watchdog>,
     /// The task on which running writes depend. It ends after the shards.
     replicating: JoinHandle<()>,
     /// The reason why the node cannot go on, once there is one.
@@ -140,7 +144,15 @@ impl DataNode {
         let office = Arc::new(Office::new(node, cluster.clone(), shards.clone()));
         let runtimes = shards.iter().map(|_| shard_runtime(scan_bytes_max)).collect::<Result<_, _>>();
         let runtimes = runtimes.map_err(|error| DataNodeError::Shard(error.to_string()))?;
-        let replication = Replication::new(node, cluster_id, cluster.clone(), Arc::clone(&office), options.replication);
+        let watchdog = Arc::new(Watchdog::new(shards.clone(), directory.clone(), options.hung_after));
+        let replication = Replication::new(
+            node,
+            cluster_id,
+            cluster.clone(),
+            Arc::clone(&office),
+            Arc::clone(&watchdog),
+            options.replication,
+        );
         let healer = Arc::clone(&replication.healer);
         let service = Service::new(node, incarnation, cluster.clone(), Arc::clone(&office), healer, runtimes);
         let sweep = Arc::new(Notify::new());
@@ -155,21 +167,25 @@ impl DataNode {
             sweep: report_sweep,
             office: Arc::clone(&office),
             replication: Arc::clone(&replication),
+            watchdog: Arc::clone(&watchdog),
             observed: watch::Sender::default(),
         };
+        // The only data node cannot be replaced, so its disk may rest while it is idle.
+        let catalog = cluster.catalog.clone();
+        let has_peers = move || catalog.current().data_nodes().any(|other| other.id != node);
         let (failures, failed) = watch::channel(None);
         let failures = Arc::new(failures);
         let replicating = keep(&failures, "replication", Arc::clone(&replication).serve_writes());
-        let mut tasks = vec![
+        let tasks = vec![
+            keep(&failures, "watchdog", Arc::clone(&watchdog).run(has_peers)),
             keep(&failures, "repairs", Arc::clone(&replication).repair()),
             keep(&failures, "heartbeats", reporter.run()),
             keep(&failures, "end of transactions", service.clone().settle_for_ever()),
             keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), office, sweep }.run()),
             tokio::spawn(watch_catalog(cluster, node, incarnation, Arc::clone(&failures))),
         ];
-        tasks.extend(shards.iter().map(|shard| keep(&failures, "watch over a shard", shard.clone().watch())));
         let local = Arc::new(service.clone());
-        Ok(Self { identity, service, local, shards, tasks, replication, replicating, failed, folder })
+        Ok(Self { identity, service, local, shards, tasks, replication, watchdog, replicating, failed, folder })
     }
 
     /// Waits until the node cannot go on, and returns the reason: it was removed, it was started elsewhere, or one of
@@ -221,15 +237,10 @@ impl DataNode {
         self.identity.shards
     }
 
-    /// Returns a check that names the shards that do not answer, if any.
+    /// Returns a check that names the shards or the disk that hang, if any.
     pub fn trouble(&self) -> impl Fn() -> Option<String> + Send + Sync + use<> {
-        let shards = self.shards.clone();
-        move || {
-            let silent = shards.iter().filter(|shard| shard.is_silent());
-            let silent: Vec<String> = silent.map(|shard| format!("shard {}", shard.shard())).collect();
-            let verb = if silent.len() == 1 { "does" } else { "do" };
-            (!silent.is_empty()).then(|| format!("{} {verb} not answer", silent.join(", ")))
-        }
+        let watchdog = Arc::clone(&self.watchdog);
+        move || watchdog.trouble()
     }
 
     pub async fn status(&self) -> wire::DataNodeStatusResponse {

@@ -24,6 +24,7 @@ use crate::office::Office;
 use crate::readers::EarlierReaders;
 use crate::replication::Replication;
 use crate::retire::retire_dropped;
+use crate::watchdog::Watchdog;
 
 /// Default pause between heartbeats. Meta counts a node as dead after 2 s without one.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -53,6 +54,7 @@ pub struct Reporter {
     pub sweep: Arc<Notify>,
     pub office: Arc<Office>,
     pub replication: Arc<Replication>,
+    pub watchdog: Arc<Watchdog>,
     pub observed: watch::Sender<Observed>,
 }
 
@@ -65,7 +67,7 @@ pub struct Observed {
 
 impl Reporter {
     pub async fn run(self) {
-        futures::future::join(self.report_for_ever(), self.observe_for_ever()).await;
+        futures::future::join(self.report_unless_hung(), self.observe_for_ever()).await;
     }
 
     async fn observe_for_ever(&self) {
@@ -102,6 +104,30 @@ impl Reporter {
             wire::ReportedLogEnd { chunk: chunk.id.0, epoch, end_epoch: 0, end_lsn: 0 }
         });
         empty.collect()
+    }
+
+    /// A node that hangs falls silent, so that it counts as dead and other replicas take over.
+    async fn report_unless_hung(&self) {
+        loop {
+            tokio::select! {
+                () = self.report_for_ever() => {}
+                () = self.until_hung_and_replaceable() => {}
+            }
+            warn!("no heartbeats are sent until all shards and the disk answer");
+            self.watchdog.until_well().await;
+        }
+    }
+
+    /// Without other replicas, silence would only turn slow statements into failed ones.
+    async fn until_hung_and_replaceable(&self) {
+        loop {
+            self.watchdog.until_hung().await;
+            let view = self.cluster.catalog.current();
+            if view.chunks_on(self.node).any(|chunk| chunk.in_sync.iter().any(|node| *node != self.node)) {
+                return;
+            }
+            tokio::time::sleep(self.heartbeat).await;
+        }
     }
 
     async fn report_for_ever(&self) {

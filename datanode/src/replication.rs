@@ -37,6 +37,7 @@ use self::peers::{Peers, Phase};
 use self::proposals::Proposals;
 use crate::bridge::Lane;
 use crate::office::Office;
+use crate::watchdog::Watchdog;
 
 pub use self::healing::Healer;
 pub use self::service::ReplicationService;
@@ -67,13 +68,14 @@ impl Replication {
         cluster_id: ClusterId,
         cluster: Cluster,
         office: Arc<Office>,
+        watchdog: Arc<Watchdog>,
         options: ReplicationOptions,
     ) -> Arc<Self> {
         let peers = Arc::new(Peers::new(node, cluster_id, cluster, office));
         let healer = Arc::new(Healer::new(Arc::clone(&peers)));
         let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), options.copy_rate));
         let links = Links::new(Arc::clone(&peers));
-        Arc::new(Self { options, peers, links, proposals: Proposals::default(), copies, healer })
+        Arc::new(Self { options, peers, links, proposals: Proposals::new(watchdog), copies, healer })
     }
 
     pub fn service(&self) -> ReplicationServer<ReplicationService> {

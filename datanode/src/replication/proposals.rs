@@ -1,7 +1,7 @@
 //! Primaries' requests for other in-sync sets (R7). All that wait go to the meta group as one entry.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use meridian_proto::replicas::Proposal;
@@ -11,19 +11,24 @@ use tokio::time::Instant;
 use tracing::{debug, info, warn};
 
 use super::peers::Peers;
+use crate::watchdog::Watchdog;
 
 /// Timeout of one attempt. A primary repeats its proposal at each tick.
 const PROPOSE_WAIT: Duration = Duration::from_secs(2);
 /// Pause after an entry, in which the proposals for the next one gather.
 const PAUSE: Duration = Duration::from_millis(20);
 
-#[derive(Default)]
 pub struct Proposals {
+    watchdog: Arc<Watchdog>,
     waiting: Mutex<BTreeMap<ChunkId, Proposal>>,
     noted: Notify,
 }
 
 impl Proposals {
+    pub fn new(watchdog: Arc<Watchdog>) -> Self {
+        Self { watchdog, waiting: Mutex::default(), noted: Notify::new() }
+    }
+
     pub fn note(&self, chunk: ChunkId, proposal: Proposal) {
         self.waiting.lock().unwrap_or_else(PoisonError::into_inner).insert(chunk, proposal);
         self.noted.notify_one();
@@ -48,9 +53,10 @@ impl Proposals {
         if waiting.is_empty() {
             return Ok(());
         }
+        // A node that sends but does not receive takes all its backups for lost. Without them no chunk could fail over.
+        // So the node first proves that no hung shard or disk blocks its incoming streams, and that it hears meta.
+        self.watchdog.check().await?;
         let deadline = Instant::now() + PROPOSE_WAIT;
-        // A node that sends but does not receive takes all its backups for lost. Without them no chunk could fail over,
-        // so the node first proves that it hears the meta group.
         peers.cluster.meta.timestamp(deadline).await?;
         info!(chunks = waiting.len(), "proposing other in-sync sets");
         debug!(proposals = ?waiting);

@@ -101,6 +101,7 @@ impl Lab {
             page_cache_bytes_max: None,
             memory_wait: None,
             heartbeat: HEARTBEAT,
+            hung_after: Duration::from_secs(60),
             replication: ReplicationOptions { copy_rate: 0, scrub_rate: 0, scrub_pause: Duration::ZERO },
         }
     }

@@ -225,6 +225,12 @@ pub const KEYS: &[Key] = &[
         meaning: "pause between two passes of the scrub",
     },
     Key {
+        name: "data.hung_after",
+        form: Form::Duration,
+        default: "5s",
+        meaning: "time without an answer of a shard or the disk after which other copies take over",
+    },
+    Key {
         name: "data.wal_file",
         form: Form::Bytes,
         default: "64MiB",

@@ -52,6 +52,7 @@ pub struct Config {
     pub memory_wait: Duration,
     pub history: Duration,
     pub wal_file_bytes: usize,
+    pub hung_after: Duration,
     pub replication: ReplicationOptions,
     pub log_format: LogFormat,
     pub log_filter: String,
@@ -125,6 +126,7 @@ impl Config {
             memory_wait: Duration::from_millis(settings.count("data.memory_wait")),
             history: Duration::from_millis(settings.count("data.history")),
             wal_file_bytes: number(settings, "data.wal_file")?,
+            hung_after: Duration::from_millis(settings.count("data.hung_after")),
             replication: ReplicationOptions {
                 copy_rate: settings.count("data.copy_rate"),
                 scrub_rate: settings.count("data.scrub_rate"),
@@ -181,6 +183,9 @@ impl Config {
         }
         if self.replication.scrub_pause < Duration::from_secs(1) {
             return wrong("data.scrub_pause", "must be at least 1s");
+        }
+        if self.hung_after < Duration::from_secs(1) {
+            return wrong("data.hung_after", "must be at least 1s");
         }
         if self.memory_wait > MEMORY_WAIT_MAX {
             return wrong("data.memory_wait", "must be at most 60s");

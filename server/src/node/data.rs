@@ -38,6 +38,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
         page_cache_bytes_max: Some(node.config.page_cache_bytes_max),
         memory_wait: Some(node.config.memory_wait),
         heartbeat: node.config.heartbeat,
+        hung_after: node.config.hung_after,
         replication: node.config.replication,
     };
     DataNode::start(options).await.map_err(Failure::failed)

@@ -29,6 +29,7 @@ mod formats;
 mod function_errors;
 mod gapfill;
 mod import;
+mod hangs;
 mod hypertables;
 mod jobs;
 mod keys;

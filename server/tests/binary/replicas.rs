@@ -1,11 +1,10 @@
 //! Chunks with two replicas: a data node is killed, hangs, rots, or comes back with old data, and no row is lost.
 
 use std::path::{Path, PathBuf};
-use std::time::{Duration, Instant};
 
 use futures::future::join_all;
 
-use crate::common::{Cluster, Loader, Node, NodeSpec, PATIENCE, Proxy, Sql, check_rows, snapshot};
+use crate::common::{Cluster, Loader, Node, NodeSpec, Proxy, Sql, check_rows, snapshot, until};
 use crate::damage::{files, flip_bit};
 
 const FLAGS: [&str; 2] = ["--set=data.wal_file=1MiB", "--set=data.page_cache=0"];
@@ -15,14 +14,6 @@ async fn until_whole(sql: &Sql) {
     let unsettled = "SELECT count(*) FROM meridian_information.placement WHERE live_copies <> 2 \
                      UNION ALL SELECT count(*) FROM meridian_information.moves";
     sql.wait_for(unsettled, &["0", "0"]).await;
-}
-
-async fn until(what: &str, condition: impl Fn() -> bool) {
-    let deadline = Instant::now() + PATIENCE;
-    while !condition() {
-        assert!(Instant::now() < deadline, "not in time: {what}");
-        tokio::time::sleep(Duration::from_millis(20)).await;
-    }
 }
 
 /// Position of the data node that leads a table's only chunk.

@@ -63,6 +63,14 @@ impl Cluster {
         self.access.push(node);
     }
 
+    /// A data node whose folder is on a disk of its own.
+    pub fn add_data_on(&mut self, disk: &SmallDisk, name: &str, flags: &[&str]) {
+        let join = self.access.iter().map(Node::cluster_address).collect();
+        let mut node = Node::new(NodeSpec { folder: disk.path().join(name), ..self.spec("data", name, join, flags) });
+        node.run_command(disk.command(&node.command()));
+        self.data.push(node);
+    }
+
     pub fn add_data(&mut self, name: &str, flags: &[&str]) {
         // Many data nodes share this machine.
         self.add_data_with_shards(name, 1, flags);

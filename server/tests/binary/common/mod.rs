@@ -26,7 +26,15 @@ pub use small_disk::SmallDisk;
 pub use sql::{Sql, error_of, sqlstate_of};
 pub use twins::Twins;
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 /// Longest wait for anything that should come about by itself. Machines that run tests are busy.
 pub const PATIENCE: Duration = Duration::from_secs(30);
+
+pub async fn until(what: &str, condition: impl Fn() -> bool) {
+    let deadline = Instant::now() + PATIENCE;
+    while !condition() {
+        assert!(Instant::now() < deadline, "not in time: {what}");
+        tokio::time::sleep(Duration::from_millis(20)).await;
+    }
+}

@@ -19,6 +19,9 @@ pub struct SmallDisk {
     _folder: tempfile::TempDir,
 }
 
+/// The shell that keeps a disk frozen.
+pub struct Frozen(Child);
+
 impl SmallDisk {
     /// ext4 on a loop device for root; a tmpfs for others, who may mount nothing else.
     pub fn new(mebibytes: u64) -> Self {
@@ -50,9 +53,7 @@ impl SmallDisk {
             });
         }
         let mut holder = command.spawn().expect("unshare");
-        let mut line = String::new();
-        BufReader::new(holder.stdout.take().expect("a pipe")).read_line(&mut line).expect("its first line");
-        assert_eq!(line, "ready\n", "a small file system could not be mounted");
+        assert_eq!(first_line(&mut holder), "ready\n", "a small file system could not be mounted");
         Self { holder, is_root, mount_point, _folder: folder }
     }
 
@@ -111,6 +112,20 @@ impl SmallDisk {
         fs::remove_file(self.filler()).expect("the filler");
     }
 
+    /// Makes every write to the disk hang until the result is dropped. `None` for a tmpfs, which cannot be frozen.
+    pub fn freeze(&self) -> Option<Frozen> {
+        self.is_root.then(|| {
+            // The shell thaws the disk when its input ends, so even a test that is killed leaves nothing frozen.
+            let script = r#"PATH=$PATH:/sbin:/usr/sbin; fsfreeze -f "$0" && echo frozen && read _; fsfreeze -u "$0""#;
+            let mut shell = Command::new("sh");
+            shell.args(["-c", script]).arg(&self.mount_point);
+            let mut command = self.command(&shell);
+            let mut shell = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("sh");
+            assert_eq!(first_line(&mut shell), "frozen\n");
+            Frozen(shell)
+        })
+    }
+
     fn filler(&self) -> PathBuf {
         self.seen_from_outside(&self.mount_point).join("filler")
     }
@@ -122,4 +137,17 @@ impl Drop for SmallDisk {
         let _ = self.holder.kill();
         let _ = self.holder.wait();
     }
+}
+
+impl Drop for Frozen {
+    fn drop(&mut self) {
+        // The wait closes the shell's input first. An error means that the shell has ended already.
+        let _ = self.0.wait();
+    }
+}
+
+fn first_line(child: &mut Child) -> String {
+    let mut line = String::new();
+    BufReader::new(child.stdout.take().expect("a pipe")).read_line(&mut line).expect("its first line");
+    line
 }

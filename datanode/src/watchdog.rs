@@ -1,0 +1,178 @@
+//! Notices a shard or a disk that hangs. Such a node keeps its connections and its heartbeats, so nobody else can tell.
+
+use std::collections::BTreeSet;
+use std::fmt;
+use std::fs::File;
+use std::io;
+use std::os::unix::fs::FileExt;
+use std::path::{Path, PathBuf};
+use std::pin::pin;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures::future::join_all;
+use meridian_engine::Shard;
+use meridian_engine::disk::BLOCK_BYTES;
+use meridian_proto::{Refusal, ShardId};
+use tokio::sync::{Mutex, watch};
+use tokio::time::{Instant, sleep, timeout};
+use tracing::{debug, error, info};
+
+use crate::bridge::{Lane, ShardHandle};
+
+/// Pause between two questions to a part.
+const ASK_EVERY: Duration = Duration::from_secs(1);
+/// Pause before a shard with a full inbox is asked again.
+const FULL_INBOX_PAUSE: Duration = Duration::from_millis(50);
+
+pub struct Watchdog<S = Shard> {
+    shards: Vec<ShardHandle<S>>,
+    directory: PathBuf,
+    /// A file without a name in the data folder. Its lock keeps a hung disk from taking more than one thread.
+    probe: Arc<Mutex<Option<File>>>,
+    hung_after: Duration,
+    hung: watch::Sender<BTreeSet<Part>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Part {
+    Disk,
+    Shard(ShardId),
+}
+
+impl<S: Clone + 'static> Watchdog<S> {
+    pub fn new(shards: Vec<ShardHandle<S>>, directory: PathBuf, hung_after: Duration) -> Self {
+        Self { shards, directory, probe: Arc::default(), hung_after, hung: watch::Sender::default() }
+    }
+
+    /// Asks all parts for as long as the node runs. The disk is left alone while `asks_disk` is false.
+    pub async fn run(self: Arc<Self>, asks_disk: impl Fn() -> bool) {
+        let watch = async |part| loop {
+            sleep(ASK_EVERY).await;
+            if part != Part::Disk || asks_disk() {
+                self.await_answer(part).await;
+            }
+        };
+        join_all(self.parts().map(&watch)).await;
+    }
+
+    /// Names the parts that hang, if any.
+    pub fn trouble(&self) -> Option<String> {
+        let hung: Vec<String> = self.hung.borrow().iter().map(Part::to_string).collect();
+        let verb = if hung.len() == 1 { "does" } else { "do" };
+        (!hung.is_empty()).then(|| format!("{} {verb} not answer", hung.join(", ")))
+    }
+
+    pub async fn until_hung(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.hung.subscribe().wait_for(|hung| !hung.is_empty()).await;
+    }
+
+    pub async fn until_well(&self) {
+        // The sender lives as long as `self`.
+        let _ = self.hung.subscribe().wait_for(BTreeSet::is_empty).await;
+    }
+
+    /// Proves that all parts answer now. A hang that has just begun fails this check, too.
+    pub async fn check(&self) -> Result<(), Refusal> {
+        if let Some(trouble) = self.trouble() {
+            return Err(Refusal::Unavailable(trouble));
+        }
+        let ask = async |part| {
+            let late = |_| Refusal::Unavailable(format!("{part} does not answer"));
+            timeout(self.hung_after, self.ask(part)).await.map_err(late)
+        };
+        join_all(self.parts().map(&ask)).await.into_iter().collect()
+    }
+
+    fn parts(&self) -> impl Iterator<Item = Part> {
+        self.shards.iter().map(|shard| Part::Shard(shard.shard())).chain([Part::Disk])
+    }
+
+    async fn await_answer(&self, part: Part) {
+        let (asked, mut answer) = (Instant::now(), pin!(self.ask(part)));
+        while timeout(self.hung_after, &mut answer).await.is_err() {
+            self.hung.send_if_modified(|hung| hung.insert(part));
+            error!(silent_s = asked.elapsed().as_secs(), "{part} does not answer");
+        }
+        if self.hung.send_if_modified(|hung| hung.remove(&part)) {
+            info!(silent_s = asked.elapsed().as_secs(), "{part} answers again");
+        }
+    }
+
+    /// An error counts as an answer: a full disk and a stopped shard do not hang.
+    async fn ask(&self, part: Part) {
+        match part {
+            Part::Disk => {
+                let (mut probe, directory) = (Arc::clone(&self.probe).lock_owned().await, self.directory.clone());
+                if let Ok(Err(error)) = tokio::task::spawn_blocking(move || sync_block(&mut probe, &directory)).await {
+                    debug!(%error, "the disk refused the watchdog's block");
+                }
+            }
+            Part::Shard(id) => {
+                let shard = &self.shards[usize::from(id.0)];
+                while let Err(Refusal::Overloaded(_)) = shard.call(Lane::Control, |_| async { Ok(()) }).await {
+                    sleep(FULL_INBOX_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+impl fmt::Display for Part {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Disk => f.write_str("the disk"),
+            Self::Shard(shard) => write!(f, "shard {shard}"),
+        }
+    }
+}
+
+/// Overwrites one block and syncs it, as a commit of the WAL does.
+fn sync_block(probe: &mut Option<File>, directory: &Path) -> io::Result<()> {
+    let file = match probe {
+        Some(file) => file,
+        None => probe.insert(tempfile::tempfile_in(directory)?),
+    };
+    file.write_all_at(&[0; BLOCK_BYTES], 0)?;
+    file.sync_data()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::bridge::start_shard;
+
+    const PATIENCE: Duration = Duration::from_secs(60);
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_shard_hangs_until_it_answers_and_fails_the_check_from_the_start() {
+        let folder = tempfile::tempdir().unwrap();
+        let shard = start_shard(ShardId(0), || async { Ok(((), ())) }).await.unwrap().0;
+        let watchdog = |hung_after| Arc::new(Watchdog::new(vec![shard.clone()], folder.path().into(), hung_after));
+        let patient = watchdog(PATIENCE);
+        assert_eq!(patient.check().await, Ok(()));
+        assert_eq!(folder.path().read_dir().unwrap().count(), 0, "the probe has no name");
+
+        let (release, released) = flume::bounded::<()>(0);
+        // Blocks the whole thread, as a stuck system call would.
+        let stuck = shard.submit(Lane::Control, |()| async move { Ok(released.recv()) }).await.unwrap();
+        let watchdog = watchdog(Duration::from_millis(100));
+        assert_eq!(watchdog.trouble(), None);
+        assert_eq!(watchdog.check().await, Err(Refusal::Unavailable("shard 0 does not answer".to_owned())));
+
+        let running = tokio::spawn(Arc::clone(&watchdog).run(|| false));
+        timeout(PATIENCE, watchdog.until_hung()).await.unwrap();
+        assert_eq!(watchdog.trouble().as_deref(), Some("shard 0 does not answer"));
+        drop((release, stuck));
+        timeout(PATIENCE, watchdog.until_well()).await.unwrap();
+        running.abort();
+        shard.stop(PATIENCE, |()| async {}).await;
+    }
+
+    #[tokio::test]
+    async fn a_disk_that_refuses_the_block_does_not_hang() {
+        let watchdog = Watchdog::<()>::new(Vec::new(), "/no/such/folder".into(), PATIENCE);
+        assert_eq!(watchdog.check().await, Ok(()));
+    }
+}

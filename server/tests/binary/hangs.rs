@@ -1,0 +1,116 @@
+//! A data node whose process lives, while one of its shards or its disk hangs.
+
+use std::ptr::null_mut;
+
+use crate::common::{Cluster, Node, SmallDisk, Sql, until};
+
+const FLAGS: [&str; 3] = ["--set=data.wal_file=1MiB", "--set=data.hung_after=3s", "--shards=2"];
+const STATE: &str = "SELECT state FROM meridian_information.nodes WHERE node_name = 'dn2'";
+const DEVICES: usize = 100;
+
+#[tokio::test]
+async fn other_replicas_take_over_from_a_hung_shard_or_disk() {
+    let disk = SmallDisk::new(128);
+    let mut cluster = Cluster::start(1, 1);
+    cluster.add_data_on(&disk, "dn2", &FLAGS);
+    cluster.wait_ready();
+    let (sql, node) = (cluster.connect().await, &cluster.data[1]);
+    sql.run("CREATE TABLE t (time int NOT NULL, device int)").await;
+    sql.run("SELECT create_distributed_hypertable('t', 'time', 'device', 16, replication_factor => 2)").await;
+    insert(&sql, 0).await;
+    until_dn2_leads_again(&sql).await;
+
+    let shard = StoppedThreads::of(node, "shard-1");
+    insert(&sql, 1).await;
+    assert_replaced(&sql, node, "shard 1 does not answer").await;
+    drop(shard);
+    until_dn2_leads_again(&sql).await;
+
+    if let Some(frozen) = disk.freeze() {
+        insert(&sql, 2).await;
+        assert_replaced(&sql, node, "the disk").await;
+        drop(frozen);
+        until_dn2_leads_again(&sql).await;
+    }
+    let rows = "SELECT time, count(*) FROM t GROUP BY time ORDER BY time";
+    let expected = sql.rows(rows).await;
+    cluster.data[0].kill();
+    assert_eq!(sql.rows(rows).await, expected, "the node has caught up");
+    cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_hung_node_without_other_replicas_stays_alive() {
+    let mut cluster = Cluster::start(1, 1);
+    cluster.add_data_with_shards("dn2", 1, &["--set=data.hung_after=1s"]);
+    cluster.wait_ready();
+    let (sql, node) = (cluster.connect().await, &cluster.data[1]);
+    sql.run("CREATE TABLE t (time int NOT NULL, device int); SELECT create_hypertable('t', 'time', 'device', 4)").await;
+    insert(&sql, 0).await;
+
+    let shard = StoppedThreads::of(node, "shard-0");
+    // The watchdog logs once a second, so the fourth line comes after a silent node would count as dead.
+    let release = async {
+        until("the hang is logged", || node.log().matches("does not answer").count() >= 4).await;
+        assert_eq!(cluster.connect().await.one(STATE).await, "active");
+        drop(shard);
+    };
+    tokio::join!(insert(&sql, 1), release);
+}
+
+/// Writes to every chunk, and reads the rows back.
+async fn insert(sql: &Sql, time: u32) {
+    sql.run(&format!("INSERT INTO t SELECT {time}, generate_series(1, {DEVICES})")).await;
+    assert_eq!(sql.one(&format!("SELECT count(*) FROM t WHERE time = {time}")).await, DEVICES.to_string());
+}
+
+async fn assert_replaced(sql: &Sql, node: &Node, reason: &str) {
+    assert_eq!(sql.one(STATE).await, "down");
+    assert_eq!(sql.rows("SELECT DISTINCT primary_node FROM meridian_information.placement").await, ["dn1"]);
+    let (status, body) = node.get("/health/ready").unwrap();
+    assert!(status == 503 && body.contains(reason), "{status} {body}");
+}
+
+async fn until_dn2_leads_again(sql: &Sql) {
+    let led =
+        "SELECT primary_node, min(live_copies), count(*) FROM meridian_information.placement GROUP BY 1 ORDER BY 1";
+    let is_shared = format!("SELECT count(*), min(least) FROM ({led}) AS led (node, least, chunks) WHERE chunks > 3");
+    sql.wait_for(&is_shared, &["2|2"]).await;
+}
+
+/// Threads of a node that stand still until this is dropped. The rest of the process runs on.
+struct StoppedThreads(Vec<libc::pid_t>);
+
+impl StoppedThreads {
+    fn of(node: &Node, name: &str) -> Self {
+        let mut stopped = Self(Vec::new());
+        for task in std::fs::read_dir(format!("/proc/{}/task", node.process_id())).unwrap().map(Result::unwrap) {
+            if std::fs::read_to_string(task.path().join("comm")).is_ok_and(|found| found.trim() == name) {
+                let thread = task.file_name().to_string_lossy().parse().unwrap();
+                assert!(trace(libc::PTRACE_SEIZE, thread) && trace(libc::PTRACE_INTERRUPT, thread) && wait(thread));
+                stopped.0.push(thread);
+            }
+        }
+        assert!(!stopped.0.is_empty(), "no thread is called {name}");
+        stopped
+    }
+}
+
+impl Drop for StoppedThreads {
+    fn drop(&mut self) {
+        for thread in &self.0 {
+            // A thread that has died meanwhile keeps its process from ending until it was waited for.
+            assert!(trace(libc::PTRACE_DETACH, *thread) || wait(*thread) || std::thread::panicking());
+        }
+    }
+}
+
+fn trace(request: libc::c_uint, thread: libc::pid_t) -> bool {
+    // SAFETY: the requests of this file take neither an address nor data.
+    unsafe { libc::ptrace(request, thread, null_mut::<libc::c_void>(), null_mut::<libc::c_void>()) == 0 }
+}
+
+fn wait(thread: libc::pid_t) -> bool {
+    // SAFETY: no status is asked for, so no memory is touched.
+    unsafe { libc::waitpid(thread, null_mut(), libc::__WALL) == thread }
+}
