@@ -7,6 +7,7 @@
 
 use std::any::Any;
 use std::future::Future;
+use std::os::unix::thread::JoinHandleExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -267,6 +268,19 @@ impl<S: Clone + 'static> ShardHandle<S> {
             Ok(Err(_)) => Err(stopping(self.0.shard)),
             Err(_) => Err(Refusal::Overloaded(format!("shard {} had no room for {ROOM_WAIT:?}", self.0.shard))),
         }
+    }
+
+    /// Processor time that the shard's thread has used; `None` after its end.
+    #[must_use]
+    pub fn processor_time(&self) -> Option<Duration> {
+        let thread = self.0.thread.lock().unwrap_or_else(PoisonError::into_inner);
+        let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
+        // SAFETY: the lock keeps the thread from being joined, and both calls write only to our locals.
+        let is_read = unsafe {
+            libc::pthread_getcpuclockid(thread.as_ref()?.as_pthread_t(), &raw mut clock) == 0
+                && libc::clock_gettime(clock, &raw mut time) == 0
+        };
+        is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
     }
 
     fn send(&self, message: Message<S>) -> Result<(), Refusal> {

@@ -237,7 +237,7 @@ impl DataNode {
         self.identity.shards
     }
 
-    /// Returns a check that names the shards or the disk that hang, if any.
+    /// Returns a check that names the shards or the disk that do not answer, if any.
     pub fn trouble(&self) -> impl Fn() -> Option<String> + Send + Sync + use<> {
         let watchdog = Arc::clone(&self.watchdog);
         move || watchdog.trouble()

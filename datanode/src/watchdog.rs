@@ -1,6 +1,6 @@
 //! Notices a shard or a disk that hangs. Such a node keeps its connections and its heartbeats, so nobody else can tell.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::fmt;
 use std::fs::File;
 use std::io;
@@ -22,6 +22,8 @@ use crate::bridge::{Lane, ShardHandle};
 
 /// Pause between two questions to a part.
 const ASK_EVERY: Duration = Duration::from_secs(1);
+/// Interval at which a part that has not answered is looked at.
+const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// Pause before a shard with a full inbox is asked again.
 const FULL_INBOX_PAUSE: Duration = Duration::from_millis(50);
 
@@ -31,7 +33,15 @@ pub struct Watchdog<S = Shard> {
     /// A file without a name in the data folder. Its lock keeps a hung disk from taking more than one thread.
     probe: Arc<Mutex<Option<File>>>,
     hung_after: Duration,
-    hung: watch::Sender<BTreeSet<Part>>,
+    /// The parts that have not answered for `hung_after`.
+    silent: watch::Sender<BTreeMap<Part, Silence>>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Silence {
+    /// The shard computes. A heavy statement keeps all replicas busy alike, so a failover would not help.
+    Busy,
+    Hung,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -42,7 +52,7 @@ enum Part {
 
 impl<S: Clone + 'static> Watchdog<S> {
     pub fn new(shards: Vec<ShardHandle<S>>, directory: PathBuf, hung_after: Duration) -> Self {
-        Self { shards, directory, probe: Arc::default(), hung_after, hung: watch::Sender::default() }
+        Self { shards, directory, probe: Arc::default(), hung_after, silent: watch::Sender::default() }
     }
 
     /// Asks all parts for as long as the node runs. The disk is left alone while `asks_disk` is false.
@@ -56,21 +66,21 @@ impl<S: Clone + 'static> Watchdog<S> {
         join_all(self.parts().map(&watch)).await;
     }
 
-    /// Names the parts that hang, if any.
+    /// Names the parts that do not answer, if any.
     pub fn trouble(&self) -> Option<String> {
-        let hung: Vec<String> = self.hung.borrow().iter().map(Part::to_string).collect();
-        let verb = if hung.len() == 1 { "does" } else { "do" };
-        (!hung.is_empty()).then(|| format!("{} {verb} not answer", hung.join(", ")))
+        let silent: Vec<String> = self.silent.borrow().keys().map(Part::to_string).collect();
+        let verb = if silent.len() == 1 { "does" } else { "do" };
+        (!silent.is_empty()).then(|| format!("{} {verb} not answer", silent.join(", ")))
     }
 
     pub async fn until_hung(&self) {
         // The sender lives as long as `self`.
-        let _ = self.hung.subscribe().wait_for(|hung| !hung.is_empty()).await;
+        let _ = self.silent.subscribe().wait_for(|silent| silent.values().any(|why| *why == Silence::Hung)).await;
     }
 
     pub async fn until_well(&self) {
         // The sender lives as long as `self`.
-        let _ = self.hung.subscribe().wait_for(BTreeSet::is_empty).await;
+        let _ = self.silent.subscribe().wait_for(BTreeMap::is_empty).await;
     }
 
     /// Proves that all parts answer now. A hang that has just begun fails this check, too.
@@ -91,12 +101,31 @@ impl<S: Clone + 'static> Watchdog<S> {
 
     async fn await_answer(&self, part: Part) {
         let (asked, mut answer) = (Instant::now(), pin!(self.ask(part)));
-        while timeout(self.hung_after, &mut answer).await.is_err() {
-            self.hung.send_if_modified(|hung| hung.insert(part));
-            error!(silent_s = asked.elapsed().as_secs(), "{part} does not answer");
+        let (mut work, mut worked_at, mut told_at) = (self.work_of(part), asked, asked);
+        while timeout(LOOK_EVERY, &mut answer).await.is_err() {
+            let newest = self.work_of(part);
+            if newest != work {
+                (work, worked_at) = (newest, Instant::now());
+            }
+            if asked.elapsed() < self.hung_after {
+                continue;
+            }
+            let why = if worked_at.elapsed() < self.hung_after { Silence::Busy } else { Silence::Hung };
+            self.silent.send_if_modified(|silent| silent.insert(part, why) != Some(why));
+            if told_at.elapsed() >= self.hung_after {
+                told_at = Instant::now();
+                error!(silent_s = asked.elapsed().as_secs(), ?why, "{part} does not answer");
+            }
         }
-        if self.hung.send_if_modified(|hung| hung.remove(&part)) {
+        if self.silent.send_if_modified(|silent| silent.remove(&part).is_some()) {
             info!(silent_s = asked.elapsed().as_secs(), "{part} answers again");
+        }
+    }
+
+    fn work_of(&self, part: Part) -> Option<Duration> {
+        match part {
+            Part::Disk => None,
+            Part::Shard(id) => self.shards[usize::from(id.0)].processor_time(),
         }
     }
 
@@ -166,6 +195,26 @@ mod tests {
         assert_eq!(watchdog.trouble().as_deref(), Some("shard 0 does not answer"));
         drop((release, stuck));
         timeout(PATIENCE, watchdog.until_well()).await.unwrap();
+        running.abort();
+        shard.stop(PATIENCE, |()| async {}).await;
+    }
+
+    #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+    async fn a_shard_that_computes_is_silent_but_not_hung() {
+        let shard = start_shard(ShardId(0), || async { Ok(((), ())) }).await.unwrap().0;
+        let watchdog = Arc::new(Watchdog::new(vec![shard.clone()], PathBuf::new(), Duration::from_secs(1)));
+        let (release, released) = flume::bounded::<()>(0);
+        let compute = |()| async move {
+            while !released.is_disconnected() {
+                std::hint::spin_loop();
+            }
+            Ok(())
+        };
+        let busy = shard.submit(Lane::Control, compute).await.unwrap();
+        let (mut silent, running) = (watchdog.silent.subscribe(), tokio::spawn(Arc::clone(&watchdog).run(|| false)));
+        timeout(PATIENCE, silent.changed()).await.unwrap().unwrap();
+        assert_eq!(*silent.borrow(), BTreeMap::from([(Part::Shard(ShardId(0)), Silence::Busy)]));
+        drop((release, busy));
         running.abort();
         shard.stop(PATIENCE, |()| async {}).await;
     }
