@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_proto::catalog::CatalogDelta;
+use meridian_proto::catalog::{CatalogDelta, NodeRole, Noun};
 use meridian_proto::{CatalogVersion, Refusal, wire};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -89,7 +89,7 @@ async fn follow_member(meta: &MetaClient, address: &str, sender: &watch::Sender<
                     continue;
                 }
                 let delta = wire::CatalogDelta { from: piece.from, to: piece.to, ..std::mem::take(&mut pieces) };
-                if let Err(error) = apply(delta, sender) {
+                if let Err(error) = apply(delta, meta, sender) {
                     warn!(address, %error, "catalog change not usable, asking again");
                     return;
                 }
@@ -103,7 +103,7 @@ async fn follow_member(meta: &MetaClient, address: &str, sender: &watch::Sender<
     }
 }
 
-fn apply(delta: wire::CatalogDelta, sender: &watch::Sender<Arc<CatalogView>>) -> Result<(), String> {
+fn apply(delta: wire::CatalogDelta, meta: &MetaClient, sender: &watch::Sender<Arc<CatalogView>>) -> Result<(), String> {
     let delta = CatalogDelta::try_from(delta).map_err(|error| error.to_string())?;
     let view = sender.borrow().clone();
     if delta.to <= view.version() {
@@ -111,6 +111,11 @@ fn apply(delta: wire::CatalogDelta, sender: &watch::Sender<Arc<CatalogView>>) ->
         return Ok(());
     }
     let next = view.apply(&delta).map_err(|error| error.to_string())?;
+    // An access node that joins later may be the only one left to ask.
+    meta.learn_addresses(delta.changed.iter().filter_map(|noun| match noun {
+        Noun::Node(node) if node.role == NodeRole::Access => Some(node.address.clone()),
+        _ => None,
+    }));
     sender.send_replace(Arc::new(next));
     Ok(())
 }
