@@ -90,6 +90,9 @@ impl Catalog {
                 insert(&mut group.detached, node);
                 group.blocked.retain(|other| *other != node);
                 self.check_enough(table, &group, force)?;
+                if !self.lives(node) {
+                    self.check_twins(self.data_node(node)?, self.chunks_of(id))?;
+                }
             }
             TableChange::Block(node) => {
                 insert(&mut group.blocked, node);

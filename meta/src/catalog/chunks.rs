@@ -1,6 +1,6 @@
 //! Chunks. A chunk is created when a writer first needs its cell.
 
-use meridian_proto::catalog::{Cell, Chunk, ChunkState, NounKey, PlacementGroup, Table};
+use meridian_proto::catalog::{Cell, Chunk, ChunkState, Node, NounKey, PlacementGroup, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, Slot, TableId, TimeRange, TimeUs};
 
@@ -18,7 +18,7 @@ impl Catalog {
             let (table, range) = self.check_cell(*cell)?;
             let nodes = match self.cells.contains_key(cell) {
                 true => None,
-                false => Some(self.pick_nodes(table, *cell)?),
+                false => Some(self.pick_nodes(table, *cell, at.is_none())?),
             };
             let shard_turn = if takes_turns { shard_turn(&self.groups[&table.group], table, *cell) } else { 0 };
             places.push((range, shard_turn, nodes));
@@ -136,7 +136,7 @@ impl Catalog {
 
     /// The nodes of a new chunk, the primary first. Other nodes stand in for those of its slot that cannot take it;
     /// balancing brings the slot's chunks together later.
-    fn pick_nodes(&self, table: &Table, cell: Cell) -> Result<Vec<NodeId>, Refusal> {
+    fn pick_nodes(&self, table: &Table, cell: Cell, is_old_entry: bool) -> Result<Vec<NodeId>, Refusal> {
         let group = &self.groups[&table.group];
         let copies = usize::from(group.replication_factor);
         let mut nodes = Vec::with_capacity(copies);
@@ -144,8 +144,10 @@ impl Catalog {
         if nodes.is_empty() {
             let leads =
                 |node| self.chunks_on(node).filter(|of| of.primary == node && of.state == ChunkState::Active).count();
-            let emptiest =
-                self.live_data_nodes().min_by_key(|node| (!is_willing(group, node), leads(node.id), node.id));
+            // 0.1.0 took any live node. Its entries, which have no time, must give the same chunks in every replay.
+            let is_foreign = |node| !is_old_entry && !group.is_attached(node);
+            let rank = |node: &&Node| (!is_willing(group, node), is_foreign(node.id), leads(node.id), node.id);
+            let emptiest = self.live_data_nodes().min_by_key(rank);
             nodes.push(emptiest.ok_or_else(|| Refusal::Unavailable("no data node is alive".to_owned()))?.id);
         }
         self.add_spare_copies(group, &mut nodes, copies, cell.slot);

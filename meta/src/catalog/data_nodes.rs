@@ -103,8 +103,16 @@ impl Catalog {
 
     /// Checks that each in-sync copy on a node has a twin on a live one.
     fn check_other_copies(&self, node: &Node) -> Result<(), Refusal> {
+        self.check_twins(node, self.active_chunks_on(node.id))
+    }
+
+    pub(super) fn check_twins<'a>(
+        &self,
+        node: &Node,
+        mut chunks: impl Iterator<Item = &'a Chunk>,
+    ) -> Result<(), Refusal> {
         let has_twin = |chunk: &Chunk| chunk.in_sync.iter().any(|other| *other != node.id && self.lives(*other));
-        let last = self.active_chunks_on(node.id).find(|chunk| chunk.in_sync.contains(&node.id) && !has_twin(chunk));
+        let last = chunks.find(|chunk| chunk.in_sync.contains(&node.id) && !has_twin(chunk));
         let Some(chunk) = last else { return Ok(()) };
         let (name, table) = (&node.name, &self.tables[&chunk.table].name);
         let message =

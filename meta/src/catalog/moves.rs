@@ -29,13 +29,13 @@ impl Catalog {
         let group = &self.groups[&table.group];
         let (id, from, to) = (chunk.id, &source.name, &target.name);
         let (sqlstate, message) = if source.id == target.id {
-            ("22023", "source and destination data node match".to_owned())
+            ("42704", "source and destination data node match".to_owned())
         } else if !chunk.is_settled() {
             ("55006", format!("chunk {id} is being moved or repaired"))
         } else if !chunk.lists(source.id) {
-            ("22023", format!("chunk {id} does not exist on source data node \"{from}\""))
+            ("42704", format!("chunk {id} does not exist on source data node \"{from}\""))
         } else if chunk.lists(target.id) {
-            ("22023", format!("chunk {id} already exists on destination data node \"{to}\""))
+            ("42704", format!("chunk {id} already exists on destination data node \"{to}\""))
         } else if !group.is_attached(target.id) {
             ("TS173", format!("data node \"{to}\" is not attached to hypertable \"{}\"", table.name))
         } else if !accepts(group, target) {

@@ -67,8 +67,8 @@ async fn bad_requests_are_refused_and_change_nothing() {
         ("TS170", "SELECT delete_data_node('dn1', force => true)"),
         ("42P01", "CALL move_chunk('_timescaledb_internal._dist_hyper_1_99_chunk', 'dn1', 'dn2')"),
         ("22023", "CALL move_chunk('m', 'dn1', 'dn2')"),
-        ("22023", "CALL move_chunk('CHUNK', 'dn1', 'dn1')"),
-        ("22023", "CALL copy_chunk('CHUNK', 'dn2', 'dn1')"),
+        ("42704", "CALL move_chunk('CHUNK', 'dn1', 'dn1')"),
+        ("42704", "CALL copy_chunk('CHUNK', 'dn2', 'dn1')"),
         ("42602", "CALL copy_chunk('CHUNK', 'dn1', 'dn2', 'No Name')"),
         ("22023", "CALL cleanup_copy_chunk_operation('unknown')"),
         ("25001", "BEGIN; CALL move_chunk('CHUNK', 'dn1', 'dn2')"),
@@ -190,6 +190,21 @@ async fn lost_copies_are_made_again_and_a_wiped_node_takes_its_old_place() {
     let ghost = Node::new(NodeSpec { folder: old, ..node.spec_mut().clone() });
     assert!(ghost.run_to_failure().stderr.contains("was removed from the cluster"));
     cluster.assert_no_panic();
+}
+
+#[tokio::test]
+async fn a_dead_node_keeps_its_last_copies_and_new_chunks_stay_on_the_nodes_of_their_table() {
+    let mut cluster = Cluster::start(1, 3);
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE t (time int NOT NULL, device int)").await;
+    sql.run("SELECT create_distributed_hypertable('t', 'time', 'device', 4, data_nodes => '{dn1,dn2}')").await;
+    sql.run("INSERT INTO t SELECT 1, generate_series(1, 100)").await;
+    cluster.data[0].kill();
+    wait_for_state(&sql, "dn1", "down").await;
+    assert_eq!(sql.fail("SELECT detach_data_node('dn1', 't', force => true)").await.0, "TS170");
+    sql.run("INSERT INTO t SELECT 1000000, generate_series(1, 100)").await;
+    let unmoved = "SELECT count(*) FROM meridian_information.placement WHERE primary_node = 'dn2' AND epoch = 1";
+    assert_eq!(sql.one(unmoved).await, "6");
 }
 
 #[tokio::test]
