@@ -65,6 +65,15 @@ impl DrainArgs {
             left.ok_or_else(|| Failure::failed(format!("{told} is no longer draining")))
         };
         self.cluster.wait_for_moves(left, |of| of.from.contains(&id)).await?;
+        // A node that has died meanwhile is empty at once, while its chunks are still being copied from others.
+        let is_repair = |of: &&wire::MoveStatus| of.reason == "repair" && of.state() == wire::MoveState::Running;
+        let repairs =
+            |status: &wire::StatusResponse| Ok(placement(status)?.moves.iter().filter(is_repair).count() as u64);
+        self.cluster.wait_for_moves(repairs, |_| false).await?;
+        let lacking = placement(&self.cluster.placement_status().await?)?.under_replicated;
+        if lacking > 0 {
+            print_line(&format!("chunks that lack copies: {lacking}; see `meridian cluster status`"))?;
+        }
         print_line(&format!("{told} is empty; `meridian node remove {id}` takes it out of the cluster"))
     }
 
