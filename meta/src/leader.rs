@@ -52,6 +52,8 @@ pub struct Sign {
 pub struct Observed {
     signs: Mutex<BTreeMap<NodeId, Sign>>,
     reports: Mutex<BTreeMap<NodeId, wire::NodeReport>>,
+    /// When each data node last answered a call to its address.
+    answers: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Observed {
@@ -67,6 +69,17 @@ impl Observed {
     /// The last heartbeat of each node, for what it says about chunks.
     pub fn reports(&self) -> MutexGuard<'_, BTreeMap<NodeId, wire::NodeReport>> {
         self.reports.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub fn note_answer(&self, node: NodeId) {
+        self.answers.lock().unwrap_or_else(PoisonError::into_inner).insert(node, Instant::now());
+    }
+
+    /// Whether a data node other than `node` has answered a call within this time.
+    #[must_use]
+    pub fn has_other_answer(&self, node: NodeId, within: Duration) -> bool {
+        let answers = self.answers.lock().unwrap_or_else(PoisonError::into_inner);
+        answers.iter().any(|(other, at)| *other != node && at.elapsed() < within)
     }
 
     fn clear(&self) {
@@ -180,8 +193,9 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
     loop {
         let asleep_since = Instant::now();
         ticks.tick().await;
-        // A leader that rested or stood still has missed heartbeats. The silence of nodes then says nothing about them.
-        if group.is_resting() || asleep_since.elapsed() > dead_after * 3 / 4 {
+        // A leader that was absent or stood still has missed heartbeats. The silence of nodes then says nothing.
+        let is_absent = group.is_resting() || !group.is_undoubted_leader();
+        if is_absent || asleep_since.elapsed() > dead_after * 3 / 4 {
             listening_since = Instant::now();
         }
         let now_reign = group.reign();
@@ -189,7 +203,7 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
             reign = now_reign;
             observed.clear();
         }
-        if reign.is_none() || group.is_resting() {
+        if reign.is_none() || is_absent {
             continue;
         }
         let nodes: Vec<Node> = group.read(|state| state.catalog.nodes().map(|node| Node::clone(node)).collect());

@@ -239,7 +239,8 @@ impl Shared {
         };
         let (timestamps, oracle) = Timestamps::start(group.clone());
         let observed = Arc::default();
-        let running = Running { group: group.clone(), timestamps, observed, is_announced: false };
+        let channels = self.options.channels.clone();
+        let running = Running { group: group.clone(), timestamps, observed, channels, is_announced: false };
         self.phase.send_replace(Phase::Running(running.clone()));
         self.keep(oracle);
         self.start_tasks(&running, &identity);

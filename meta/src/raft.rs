@@ -150,6 +150,8 @@ struct Inner {
     heard_leader: Mutex<Option<Instant>>,
     /// Whether this member leads but rests, so that another one is elected.
     is_resting: Arc<AtomicBool>,
+    /// Whether this member believes that it leads, while another one may have been elected.
+    is_doubted: AtomicBool,
     /// The term in which this member leads, and when that was first noticed.
     in_office: Mutex<Option<(Reign, Instant)>>,
 }
@@ -191,6 +193,7 @@ impl Group {
             intervals: options.intervals,
             heard_leader: Mutex::new(None),
             is_resting,
+            is_doubted: AtomicBool::new(false),
             in_office: Mutex::new(None),
         })))
     }
@@ -324,6 +327,23 @@ impl Group {
         self.0.raft.runtime_config().heartbeat(!is_resting);
     }
 
+    /// Whether this member leads, and a quorum has answered it too recently to have elected another one. This rests on
+    /// clocks, so it only tells nodes where to turn (R6).
+    #[must_use]
+    pub fn is_undoubted_leader(&self) -> bool {
+        self.reign().is_some() && !self.0.is_doubted.load(Ordering::Acquire)
+    }
+
+    pub fn set_doubted(&self, is_doubted: bool) {
+        self.0.is_doubted.store(is_doubted, Ordering::Release);
+    }
+
+    /// Returns a check whether Raft has run since the last check. Raft stands still while its disk does.
+    pub fn pulse(&self) -> impl FnMut() -> bool + use<> {
+        let mut metrics = self.0.raft.metrics();
+        move || metrics.borrow_and_update().has_changed()
+    }
+
     /// The term in which this member leads, if it believes that it does.
     #[must_use]
     pub fn reign(&self) -> Option<Reign> {
@@ -376,7 +396,7 @@ impl Group {
     #[must_use]
     pub fn is_current(&self, within: Duration) -> bool {
         let heard = *self.0.heard_leader.lock().unwrap_or_else(PoisonError::into_inner);
-        self.reign().is_some() || heard.is_some_and(|heard| heard.elapsed() < within)
+        self.is_undoubted_leader() || heard.is_some_and(|heard| heard.elapsed() < within)
     }
 
     #[must_use]

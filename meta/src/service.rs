@@ -2,16 +2,19 @@
 
 mod admission;
 mod placement_status;
+mod reach;
 mod watch_stream;
 
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use meridian_client::cluster::LocalMember;
 use meridian_client::cluster::subject::Subject;
+use meridian_client::cluster::{Channels, LocalMember};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::{Command, JoinNode, Reply};
+use meridian_proto::placement::PlacementCommand;
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::wire::meta_server::Meta;
 use meridian_proto::workspace::WorkspaceStep;
@@ -57,6 +60,7 @@ pub struct Running {
     pub group: Group,
     pub timestamps: Timestamps,
     pub observed: Arc<Observed>,
+    pub channels: Channels,
     /// Whether the cluster knows of this start of the process.
     pub is_announced: bool,
 }
@@ -75,6 +79,7 @@ pub struct MetaService {
 }
 
 type Answered<T> = Result<Response<T>, Status>;
+type Orders = mpsc::Sender<Result<wire::NodeOrder, Status>>;
 type BoxedStream<T> = Pin<Box<dyn Stream<Item = Result<T, Status>> + Send>>;
 
 impl MetaService {
@@ -218,8 +223,10 @@ impl Running {
     async fn propose(&self, proposal: &Proposal) -> Result<wire::ProposeResponse, Refusal> {
         use wire::propose_response::Outcome;
         self.check_space(&proposal.command)?;
-        if matches!(proposal.command, Command::AllocateChunks { .. }) {
-            self.wait_for_data_node().await;
+        match proposal.command {
+            Command::AllocateChunks { .. } => self.wait_for_data_node().await,
+            Command::Placement(PlacementCommand::Propose { node, .. }) => self.check_reach(node).await?,
+            _ => {}
         }
         let proposed = tokio::time::timeout(PROPOSE_TIMEOUT, self.group.propose(proposal)).await;
         match proposed {
@@ -398,11 +405,22 @@ impl Running {
         tokio::time::timeout(LEAVE_TIMEOUT, gone).await.map_err(late)
     }
 
+    async fn follow_reports(self, mut reports: Streaming<wire::NodeReport>, orders: Orders) {
+        let Some(Ok(first)) = reports.next().await else { return };
+        let (node, is_reached) = (NodeId(first.node), AtomicBool::new(true));
+        tokio::select! {
+            biased;
+            () = self.answer_reports(tokio_stream::once(Ok(first)).chain(reports), orders, &is_reached) => {}
+            () = self.watch_reach(node, &is_reached) => {}
+        }
+    }
+
     /// Receives a node's heartbeats and answers each of them, while this member leads.
-    async fn follow_reports(
-        self,
-        mut reports: Streaming<wire::NodeReport>,
-        orders: mpsc::Sender<Result<wire::NodeOrder, Status>>,
+    async fn answer_reports(
+        &self,
+        mut reports: impl Stream<Item = Result<wire::NodeReport, Status>> + Unpin,
+        orders: Orders,
+        is_reached: &AtomicBool,
     ) {
         while let Some(Ok(report)) = reports.next().await {
             if let Err(refusal) = self.judge(&report) {
@@ -410,14 +428,16 @@ impl Running {
                 let _ = orders.send(Err(refusal.into())).await;
                 return;
             }
-            if self.group.reign().is_none() {
-                let leader = self.group.leader_address();
-                let refusal = Refusal::Unavailable(format!("the meta leader is at \"{leader}\""));
+            // A replaced leader that kept the heartbeats would make its successor count all nodes as dead.
+            if !self.group.is_undoubted_leader() {
+                let refusal = Refusal::Unavailable("this access node does not lead the meta group".to_owned());
                 // Sending fails if the node is gone.
                 let _ = orders.send(Err(refusal.into())).await;
                 return;
             }
-            self.observed.note(NodeId(report.node), sign_of(&report));
+            if is_reached.load(Ordering::Relaxed) {
+                self.observed.note(NodeId(report.node), sign_of(&report));
+            }
             self.observed.reports().insert(NodeId(report.node), report);
             let version = self.group.read(|state| state.catalog.version());
             let order = Some(wire::node_order::Order::Noted(wire::Done {}));

@@ -346,7 +346,8 @@ pub fn is_dead(view: &CatalogView, node: NodeId) -> bool {
 }
 
 /// Whether the connection was never established, so that nothing can have been sent.
-fn never_connected(status: &Status) -> bool {
+#[must_use]
+pub fn never_connected(status: &Status) -> bool {
     let mut source: Option<&(dyn Error + 'static)> = Some(status);
     while let Some(error) = source {
         let is_refused = |e: &io::Error| e.kind() == io::ErrorKind::ConnectionRefused;

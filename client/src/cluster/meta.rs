@@ -221,7 +221,11 @@ impl MetaClient {
     async fn timestamp_here(&self, deadline: Instant) -> Option<(Ts, CatalogVersion)> {
         let leader = self.members().leader.clone()?;
         let member = self.0.channels.member(&leader)?;
-        tokio::time::timeout_at(deadline, member.timestamp()).await.ok().flatten()
+        tokio::select! {
+            biased;
+            stamp = tokio::time::timeout_at(deadline, member.timestamp()) => stamp.ok().flatten(),
+            () = self.find_successor(&leader) => None,
+        }
     }
 
     /// Asks for admission to the cluster. `Unavailable` while the cluster is not initialised.
@@ -283,7 +287,9 @@ impl MetaClient {
                     Err(denied @ Refusal::Catalog { .. }) => return Err(denied),
                     Err(_) => continue,
                 };
-                if status.leader != 0 && status.leader == status.node {
+                // A leader that may have been replaced leaves out the placement.
+                let is_whole = status.placement.is_some() || !request.with_placement;
+                if status.leader != 0 && status.leader == status.node && is_whole {
                     return Ok(status);
                 }
                 if !status.leader_address.is_empty() {

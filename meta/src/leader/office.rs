@@ -1,5 +1,6 @@
 //! Lets a leader step aside when it should not lead: it has lost its quorum, or its disk is full. It then rests: it
-//! sends the other members nothing until they have elected another leader.
+//! sends the other members nothing until they have elected another leader. A leader that may have been replaced is
+//! doubted, and sends the nodes away to look for its successor.
 
 use std::time::Duration;
 
@@ -20,10 +21,18 @@ pub async fn hold(group: &Group, is_unfit: impl Fn() -> bool) {
     let mut lease = Lease::new(lease_length, Instant::now());
     let mut handover = Handover::new(lease_length * 3);
     let mut was_resting = false;
+    let doubt_after = group.intervals().election_max + group.intervals().election_min;
+    let (mut has_run, mut ran_at) = (group.pulse(), Instant::now());
     loop {
         ticks.tick().await;
         let now = Instant::now();
-        let has_lease = lease.step(group.quorum_silence(), now);
+        if has_run() {
+            ran_at = now;
+        }
+        // Raft has measured the silence when it last ran.
+        let silence = group.quorum_silence();
+        group.set_doubted(silence.is_some_and(|silence| silence + (now - ran_at) > doubt_after));
+        let has_lease = lease.step(silence, now);
         let hands_over = handover.step(is_unfit(), now);
         let is_resting = !has_lease || hands_over;
         if is_resting != was_resting {

@@ -15,7 +15,9 @@ const MOVES_MAX: usize = 10_000;
 impl Running {
     /// Only the leader answers, since it alone hears the nodes.
     pub(super) async fn placement_status(&self) -> Option<wire::PlacementStatus> {
-        self.group.reign()?;
+        if !self.group.is_undoubted_leader() {
+            return None;
+        }
         let catalog = self.group.read(|state| state.catalog.clone());
         let copies: Vec<_> = self.observed.reports().values().flat_map(|report| report.copies.clone()).collect();
         let damaged = self.observed.reports().values().flat_map(|report| report.damaged.clone()).collect();
@@ -67,7 +69,8 @@ fn move_status(catalog: &Catalog, of: &Move, copies: &[wire::CopyProgress]) -> w
             .unwrap_or_default(),
         reason: of.reason.name().to_owned(),
         from: without(&of.chunk.in_sync, &of.target),
-        state: of.state.into(),
+        // The leader's plan differs from this one while balancing is paused.
+        state: if progress.is_empty() { of.state } else { wire::MoveState::Running }.into(),
         bytes_done: progress.iter().map(|copy| copy.bytes_done).sum(),
         bytes_total: progress.iter().map(|copy| copy.bytes_total).sum(),
         to,

@@ -1,4 +1,4 @@
-//! A data node whose process lives, while one of its shards or its disk hangs.
+//! A node whose process lives, while one of its shards or its disk hangs. Only root can freeze a disk.
 
 use std::ptr::null_mut;
 
@@ -56,6 +56,26 @@ async fn a_hung_node_without_other_replicas_stays_alive() {
         drop(shard);
     };
     tokio::join!(insert(&sql, 1), release);
+}
+
+#[tokio::test]
+async fn nodes_leave_a_leader_whose_disk_hangs() {
+    let disk = SmallDisk::new(128);
+    let mut cluster = Cluster::start_first_on(&disk);
+    cluster.add_access("an2", &[]);
+    cluster.add_access("an3", &[]);
+    cluster.wait_ready();
+    cluster.wait_voters(3);
+    let (at_leader, sql) = (cluster.connect().await, cluster.access[1].connect().await);
+
+    let frozen = disk.freeze().filter(|_| cluster.leader() == 0);
+    sql.run("CREATE TABLE t (time int NOT NULL, device int)").await;
+    let down = "SELECT node_name FROM meridian_information.nodes WHERE state = 'down'";
+    sql.wait_for(down, if frozen.is_some() { &["an1"] } else { &[] }).await;
+    insert(&sql, 0).await;
+    insert(&at_leader, 1).await;
+    drop(frozen);
+    sql.wait_for(down, &[]).await;
 }
 
 /// Writes to every chunk, and reads the rows back.

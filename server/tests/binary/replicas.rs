@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use futures::future::join_all;
 
-use crate::common::{Cluster, Loader, Node, NodeSpec, Proxy, Sql, check_rows, snapshot, until};
+use crate::common::{Cluster, Loader, Node, NodeSpec, Port, Proxy, Sql, check_rows, snapshot, until};
 use crate::damage::{files, flip_bit};
 
 const FLAGS: [&str; 2] = ["--set=data.wal_file=1MiB", "--set=data.page_cache=0"];
@@ -205,6 +205,38 @@ async fn a_primary_that_hears_nobody_is_replaced_by_its_backup() {
     sql.run("INSERT INTO t VALUES ('2000-01-01', 2)").await;
     assert_eq!(primary_of(&cluster, &sql, "t").await, 1 - primary);
     assert_eq!(sql.rows("SELECT v FROM t ORDER BY v").await, ["1", "2"]);
+}
+
+#[tokio::test]
+async fn a_primary_that_takes_no_connections_is_replaced_by_its_backup() {
+    let mut cluster = Cluster::start_with(1, 2, &FLAGS);
+    let sql = cluster.connect().await;
+    create_on(&sql, "t", &["dn1", "dn2"]).await;
+
+    let (primary, closed) = (primary_of(&cluster, &sql, "t").await, Port::take());
+    cluster.data[primary].spec_mut().flags.push(format!("--set=cluster.advertise={}", closed.address()));
+    cluster.data[primary].restart();
+    sql.run("INSERT INTO t VALUES ('2000-01-01', 2)").await;
+    assert_eq!(primary_of(&cluster, &sql, "t").await, 1 - primary);
+    assert!(cluster.access[0].log().contains("takes no connections"));
+
+    cluster.data[primary].spec_mut().flags.pop();
+    cluster.data[primary].restart();
+    until_whole(&sql).await;
+    assert_eq!(sql.rows("SELECT v FROM t ORDER BY v").await, ["1", "2"]);
+}
+
+#[tokio::test]
+async fn a_data_node_follows_access_nodes_that_joined_after_it() {
+    let mut cluster = Cluster::start(1, 1);
+    cluster.add_access("an2", &[]);
+    cluster.add_access("an3", &[]);
+    cluster.wait_ready();
+    cluster.wait_voters(3);
+    cluster.access[0].kill();
+    let sql = cluster.access[1].connect().await;
+    create_on(&sql, "t", &["dn1"]).await;
+    sql.wait_for("SELECT node_name FROM meridian_information.nodes WHERE state = 'down'", &["an1"]).await;
 }
 
 #[tokio::test]

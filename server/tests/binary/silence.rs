@@ -4,6 +4,8 @@ use std::time::{Duration, Instant};
 
 use crate::common::{Cluster, Node, NodeSpec, PATIENCE, Proxy, Sql, meridian};
 
+const DOWN: &str = "SELECT node_name FROM meridian_information.nodes WHERE state = 'down'";
+
 /// Three access nodes, all but the first behind a proxy, and a data node. The first one leads.
 fn behind_proxies() -> (Cluster, Vec<Proxy>) {
     let mut cluster = Cluster::start(1, 0);
@@ -43,6 +45,8 @@ async fn a_leader_that_hears_nobody_is_replaced_while_statements_run() {
     sql.run("INSERT INTO t VALUES (-1)").await;
     let healed_after = started.elapsed();
     assert!(healed_after < Duration::from_secs(15), "{healed_after:?}");
+    // The data node still reaches the old leader, and must leave it.
+    sql.wait_for(DOWN, &["an1"]).await;
 
     proxies.iter().for_each(Proxy::hear);
     for (node, client) in cluster.access.iter().zip(clients) {
