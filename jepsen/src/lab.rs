@@ -22,21 +22,24 @@ pub use bridge::Bridge;
 use proxy::Proxies;
 pub use sql::Session;
 pub use system::Isolation;
-use system::{Child, Disk, program};
+use system::{Child, Disk, StoppedThread, program};
 
 pub const ACCESS_NODES: usize = 3;
 const DATA_NODES: usize = 5;
+pub const SHARDS: usize = 2;
 /// Every node has an IP address of its own, and these ports on it.
 const SQL_PORT: u16 = 24433;
 const CLUSTER_PORT: u16 = 24435;
 const ADMIN_PORT: u16 = 24436;
 /// Small limits, so that flushes and the recycling of logs happen within a short run.
-const NODE_FLAGS: &str = "--shards 2 --set data.wal_file=1MiB --set data.memtable=2MiB";
+const NODE_FLAGS: &str = "--set data.wal_file=1MiB --set data.memtable=2MiB";
 /// Longest wait for anything that the cluster does by itself.
 const PATIENCE: Duration = Duration::from_secs(90);
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 pub struct Lab {
+    /// First, since a process cannot be waited for while one of its threads is held.
+    stopped: Vec<StoppedThread>,
     /// Access nodes come first. A node's index never changes.
     nodes: Vec<Node>,
     network: Network,
@@ -74,6 +77,7 @@ impl Lab {
         logs: &Path,
     ) -> Result<Self, Error> {
         let mut lab = Self {
+            stopped: Vec::new(),
             nodes: Vec::new(),
             network: bridge.map_or_else(|| Network::Proxies(Proxies::default()), Network::Bridge),
             cut: Vec::new(),
@@ -157,6 +161,12 @@ impl Lab {
         self.signal(nodes, libc::SIGSTOP);
     }
 
+    pub fn hang(&mut self, node: usize, shard: usize) -> Result<(), Error> {
+        let child = self.nodes[node].child.as_ref().ok_or("the node is down")?;
+        self.stopped.push(child.stop_thread(&format!("shard-{shard}"))?);
+        Ok(())
+    }
+
     pub fn wipe(&mut self, node: usize) -> Result<(), Error> {
         self.kill(&[node]);
         Ok(fs::remove_dir_all(self.data_dir(node))?)
@@ -177,6 +187,7 @@ impl Lab {
 
     /// Ends every fault: connects all links, frees the disks, and resumes or restarts the processes.
     pub fn heal(&mut self) -> Result<(), Error> {
+        self.stopped.clear();
         std::mem::take(&mut self.cut).into_iter().try_for_each(|link| self.set_link(link, false))?;
         for node in self.members() {
             self.nodes[node].disk.iter().try_for_each(Disk::free)?;
@@ -264,6 +275,7 @@ impl Lab {
         command.arg(format!("--cluster-advertise={}", node.advertised));
         command.arg(format!("--join={}", self.access_addresses(Some(index))));
         command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
+        command.arg(format!("--shards={SHARDS}"));
         command.args(NODE_FLAGS.split(' ')).args(self.settings.set.iter().map(|pair| format!("--set={pair}")));
         let log = File::options().create(true).append(true).open(self.log_path(index))?;
         let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;

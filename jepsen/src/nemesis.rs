@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 
 use crate::history::{Fault, seconds};
-use crate::lab::Lab;
+use crate::lab::{ACCESS_NODES, Lab, SHARDS};
 use crate::settings::{Nemesis, Settings, names};
 use crate::workload::Clients;
 use crate::{Error, describe};
@@ -71,8 +71,11 @@ impl Striker<'_> {
         data.shuffle(&mut self.random);
         let leader = self.lab.leader().await?;
         Ok(match nemesis {
-            Nemesis::Kill | Nemesis::Peers | Nemesis::Wipe | Nemesis::FullDisk | Nemesis::AddDrain => vec![data[0]],
+            Nemesis::Kill | Nemesis::Hang | Nemesis::Wipe | Nemesis::FullDisk | Nemesis::AddDrain => {
+                vec![data[0]]
+            }
             Nemesis::KillLeader => vec![leader],
+            Nemesis::Peers => vec![if self.random.random() { leader } else { data[0] }],
             Nemesis::KillTwo => vec![data[0], data[1]],
             Nemesis::KillAll => self.lab.members(),
             Nemesis::Pause | Nemesis::Partition | Nemesis::OneWay | Nemesis::Flap => {
@@ -88,11 +91,13 @@ impl Striker<'_> {
 
     /// Causes a fault and lets it last.
     async fn strike(&mut self, nemesis: Nemesis, victims: &[usize]) -> Result<(), Error> {
-        let mut others = if nemesis == Nemesis::Peers { self.lab.data_nodes() } else { self.lab.members() };
-        others.retain(|node| !victims.contains(node));
+        let is_peer = |node: usize| (node < ACCESS_NODES) == (victims[0] < ACCESS_NODES);
+        let mut others = self.lab.members();
+        others.retain(|node| !victims.contains(node) && (nemesis != Nemesis::Peers || is_peer(*node)));
         match nemesis {
             Nemesis::Kill | Nemesis::KillLeader => self.lab.kill(victims),
             Nemesis::Pause => self.lab.pause(victims),
+            Nemesis::Hang => self.lab.hang(victims[0], self.random.random_range(0..SHARDS))?,
             Nemesis::Partition | Nemesis::Peers => self.separate(victims, &others)?,
             Nemesis::OneWay if self.random.random() => self.lab.cut(victims, &others)?,
             Nemesis::OneWay => self.lab.cut(&others, victims)?,

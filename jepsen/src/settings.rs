@@ -55,13 +55,15 @@ pub enum Nemesis {
     KillAll,
     /// Stop a process and let it go on
     Pause,
+    /// Stop one shard of a data node, while the rest of its process runs on
+    Hang,
     /// Cut a data node, the leader, or both off from the rest
     Partition,
     /// Drop all that a node sends, or all that it receives
     OneWay,
     /// Cut a node off and connect it again, several times
     Flap,
-    /// Cut a data node off from the other data nodes only
+    /// Cut a data node, or the leader, off from the other nodes of its role only
     Peers,
     /// Kill a data node and start it with an empty folder
     Wipe,

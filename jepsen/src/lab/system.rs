@@ -7,6 +7,7 @@ use std::io::{self, Write};
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
+use std::ptr::null_mut;
 
 use crate::Error;
 
@@ -69,6 +70,19 @@ impl Child {
             unsafe { libc::kill(self.0.id().cast_signed(), signal) };
         }
     }
+
+    /// Stops the oldest thread of this name. Threads that it has started inherit the name.
+    pub fn stop_thread(&self, name: &str) -> Result<StoppedThread, Error> {
+        let mut tasks = std::fs::read_dir(format!("/proc/{}/task", self.0.id()))?.flatten();
+        let task =
+            tasks.find(|task| std::fs::read_to_string(task.path().join("comm")).is_ok_and(|it| it.trim() == name));
+        let thread = task.ok_or(format!("no thread is called {name}"))?.file_name().to_string_lossy().parse()?;
+        trace(libc::PTRACE_SEIZE, thread).map_err(|error| format!("hang needs ptrace: {error}"))?;
+        let stopped = StoppedThread(thread);
+        trace(libc::PTRACE_INTERRUPT, thread)?;
+        stopped.wait();
+        Ok(stopped)
+    }
 }
 
 impl Drop for Child {
@@ -76,6 +90,25 @@ impl Drop for Child {
         self.signal(libc::SIGKILL);
         // An error means that the child was waited for already.
         let _ = self.0.wait();
+    }
+}
+
+/// A thread of a child that stands still until this is dropped.
+pub struct StoppedThread(libc::pid_t);
+
+impl StoppedThread {
+    fn wait(&self) {
+        // SAFETY: no status is asked for, so no memory is touched.
+        unsafe { libc::waitpid(self.0, null_mut(), libc::__WALL) };
+    }
+}
+
+impl Drop for StoppedThread {
+    fn drop(&mut self) {
+        // A thread that has died meanwhile stays until its tracer has waited for it.
+        if trace(libc::PTRACE_DETACH, self.0).is_err() {
+            self.wait();
+        }
     }
 }
 
@@ -114,6 +147,12 @@ fn become_root() -> io::Result<()> {
     std::fs::write("/proc/self/setgroups", "deny")?;
     std::fs::write("/proc/self/uid_map", format!("0 {user} 1"))?;
     std::fs::write("/proc/self/gid_map", format!("0 {group} 1"))
+}
+
+fn trace(request: libc::c_uint, thread: libc::pid_t) -> io::Result<()> {
+    // SAFETY: the requests of this file take neither an address nor data.
+    let code = unsafe { libc::ptrace(request, thread, null_mut::<libc::c_void>(), null_mut::<libc::c_void>()) };
+    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 fn checked(code: libc::c_int) -> io::Result<()> {
