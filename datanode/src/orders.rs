@@ -9,6 +9,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_client::cluster::data::is_dead;
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
@@ -32,6 +33,8 @@ pub const HEARTBEAT: Duration = Duration::from_millis(500);
 const SILENCE_MIN: Duration = Duration::from_secs(2);
 /// The same in heartbeats without an answer, for nodes with long pauses between heartbeats.
 const SILENCE_HEARTBEATS: u32 = 4;
+/// Interval at which the node decides whether to send heartbeats.
+const SILENCE_LOOK: Duration = Duration::from_millis(250);
 const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
 /// Pause between sweeps. Catalog changes come in bursts, and deleting old copies is not urgent.
 const SWEEP_PAUSE: Duration = Duration::from_secs(5);
@@ -111,22 +114,16 @@ impl Reporter {
         loop {
             tokio::select! {
                 () = self.report_for_ever() => {}
-                () = self.until_hung_and_replaceable() => {}
+                () = self.until_silence_helps(true) => {}
             }
-            warn!("no heartbeats are sent until all shards and the disk answer");
-            self.watchdog.until_well().await;
+            warn!("no heartbeats are sent, so that other data nodes take over");
+            self.until_silence_helps(false).await;
         }
     }
 
-    /// Without other replicas, silence would only turn slow statements into failed ones.
-    async fn until_hung_and_replaceable(&self) {
-        loop {
-            self.watchdog.until_hung().await;
-            let view = self.cluster.catalog.current();
-            if view.chunks_on(self.node).any(|chunk| chunk.in_sync.iter().any(|node| *node != self.node)) {
-                return;
-            }
-            tokio::time::sleep(self.heartbeat).await;
+    async fn until_silence_helps(&self, helps: bool) {
+        while (self.watchdog.is_hung() && is_replaceable(&self.cluster.catalog.current(), self.node)) != helps {
+            tokio::time::sleep(SILENCE_LOOK).await;
         }
     }
 
@@ -215,6 +212,16 @@ impl Reporter {
             damaged: self.replication.healer.report(),
             is_full,
         }
+    }
+}
+
+/// Whether a live node could take over one of the node's chunks, or its share of new ones. Otherwise the node's death
+/// would only turn slow statements into failed ones, as when all nodes share one slow disk.
+fn is_replaceable(view: &CatalogView, node: NodeId) -> bool {
+    let is_successor = |other: NodeId| other != node && !is_dead(view, other);
+    match view.chunks_on(node).next() {
+        Some(_) => view.chunks_on(node).any(|chunk| chunk.in_sync.iter().copied().any(is_successor)),
+        None => view.data_nodes().any(|other| is_successor(other.id)),
     }
 }
 

@@ -73,14 +73,8 @@ impl<S: Clone + 'static> Watchdog<S> {
         (!silent.is_empty()).then(|| format!("{} {verb} not answer", silent.join(", ")))
     }
 
-    pub async fn until_hung(&self) {
-        // The sender lives as long as `self`.
-        let _ = self.silent.subscribe().wait_for(|silent| silent.values().any(|why| *why == Silence::Hung)).await;
-    }
-
-    pub async fn until_well(&self) {
-        // The sender lives as long as `self`.
-        let _ = self.silent.subscribe().wait_for(BTreeMap::is_empty).await;
+    pub fn is_hung(&self) -> bool {
+        self.silent.borrow().values().any(|why| *why == Silence::Hung)
     }
 
     /// Proves that all parts answer now. A hang that has just begun fails this check, too.
@@ -191,10 +185,12 @@ mod tests {
         assert_eq!(watchdog.check().await, Err(Refusal::Unavailable("shard 0 does not answer".to_owned())));
 
         let running = tokio::spawn(Arc::clone(&watchdog).run(|| false));
-        timeout(PATIENCE, watchdog.until_hung()).await.unwrap();
+        let mut silent = watchdog.silent.subscribe();
+        timeout(PATIENCE, silent.wait_for(|silent| silent.values().eq([&Silence::Hung]))).await.unwrap().unwrap();
+        assert!(watchdog.is_hung());
         assert_eq!(watchdog.trouble().as_deref(), Some("shard 0 does not answer"));
         drop((release, stuck));
-        timeout(PATIENCE, watchdog.until_well()).await.unwrap();
+        timeout(PATIENCE, silent.wait_for(BTreeMap::is_empty)).await.unwrap().unwrap();
         running.abort();
         shard.stop(PATIENCE, |()| async {}).await;
     }
