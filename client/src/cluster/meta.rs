@@ -97,6 +97,12 @@ impl MetaClient {
         }
     }
 
+    /// Adds the `current` addresses of access nodes, and forgets the `former` ones that are not among them.
+    pub(super) fn replace_addresses(&self, former: &[String], current: &[String]) {
+        self.learn_addresses(current.iter().cloned());
+        self.members().addresses.retain(|address| current.contains(address) || !former.contains(address));
+    }
+
     /// Proposes a command and waits until it is applied. Repeated over leader changes until `deadline`; the group
     /// applies a repeated proposal once.
     ///
@@ -280,7 +286,9 @@ impl MetaClient {
         let mut last = None;
         let mut backoff = BACKOFF_MIN;
         loop {
-            for address in self.addresses() {
+            let (mut addresses, leader) = (self.addresses(), self.members().leader.clone());
+            addresses.sort_by_key(|address| Some(address) != leader.as_ref());
+            for address in addresses {
                 let answer = timed(CALL_TIMEOUT, self.client(&address).status(request.clone())).await;
                 let status = match answer.map_err(Refusal::from_status) {
                     Ok(response) => response.into_inner(),

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_proto::catalog::{CatalogDelta, NodeRole, Noun};
+use meridian_proto::catalog::{CatalogDelta, NodeRole, Noun, NounKey};
 use meridian_proto::{CatalogVersion, Refusal, wire};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -111,11 +111,15 @@ fn apply(delta: wire::CatalogDelta, meta: &MetaClient, sender: &watch::Sender<Ar
         return Ok(());
     }
     let next = view.apply(&delta).map_err(|error| error.to_string())?;
-    // An access node that joins later may be the only one left to ask.
-    meta.learn_addresses(delta.changed.iter().filter_map(|noun| match noun {
-        Noun::Node(node) if node.role == NodeRole::Access => Some(node.address.clone()),
-        _ => None,
-    }));
+    let has_nodes = delta.changed.iter().any(|noun| matches!(noun, Noun::Node(_)));
+    if has_nodes || delta.removed.iter().any(|key| matches!(key, NounKey::Node(_))) {
+        // An access node that joins later may be the only one left to ask. A former address may be another cluster's.
+        meta.replace_addresses(&access_addresses(&view), &access_addresses(&next));
+    }
     sender.send_replace(Arc::new(next));
     Ok(())
+}
+
+fn access_addresses(view: &CatalogView) -> Vec<String> {
+    view.nodes().filter(|node| node.role == NodeRole::Access).map(|node| node.address.clone()).collect()
 }
