@@ -1,5 +1,6 @@
 //! `meridian node drain` and `meridian rebalance`. The cluster does the work, also after the command is interrupted.
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use clap::Args;
@@ -59,17 +60,19 @@ impl DrainArgs {
         if self.no_wait {
             return Ok(());
         }
+        let has_died = Cell::new(false);
         let left = |status: &wire::StatusResponse| {
-            let is_it = |of: &&wire::NodeStatus| of.node.as_ref().is_some_and(|node| node.id == id && node.is_draining);
-            let left = status.nodes.iter().find(is_it).map(|of| of.chunks);
-            left.ok_or_else(|| Failure::failed(format!("{told} is no longer draining")))
+            let mut nodes = status.nodes.iter().filter_map(|of| Some((of.node.as_ref()?, of.chunks)));
+            let found = nodes.find(|(node, _)| node.id == id && node.is_draining);
+            let (node, chunks) = found.ok_or_else(|| Failure::failed(format!("{told} is no longer draining")))?;
+            has_died.set(has_died.get() || node.state() == wire::NodeState::Dead);
+            Ok(chunks)
         };
         self.cluster.wait_for_moves(left, |of| of.from.contains(&id)).await?;
-        // A node that has died meanwhile is empty at once, while its chunks are still being copied from others.
-        let is_repair = |of: &&wire::MoveStatus| of.reason == "repair" && of.state() == wire::MoveState::Running;
-        let repairs =
-            |status: &wire::StatusResponse| Ok(placement(status)?.moves.iter().filter(is_repair).count() as u64);
-        self.cluster.wait_for_moves(repairs, |_| false).await?;
+        // A dead node is empty at once, while its chunks are still being copied from others.
+        if has_died.get() {
+            self.cluster.wait_for_moves(running_repairs, |_| false).await?;
+        }
         let lacking = placement(&self.cluster.placement_status().await?)?.under_replicated;
         if lacking > 0 {
             print_line(&format!("chunks that lack copies: {lacking}; see `meridian cluster status`"))?;
@@ -144,6 +147,11 @@ impl ClusterArgs {
 
 fn placement(status: &wire::StatusResponse) -> Result<&wire::PlacementStatus, Failure> {
     status.placement.as_ref().ok_or_else(|| Failure::failed("the meta group has no leader"))
+}
+
+fn running_repairs(status: &wire::StatusResponse) -> Result<u64, Failure> {
+    let is_repair = |of: &&wire::MoveStatus| of.reason == "repair" && of.state() == wire::MoveState::Running;
+    Ok(placement(status)?.moves.iter().filter(is_repair).count() as u64)
 }
 
 fn print_plan(status: &wire::StatusResponse, as_json: bool) -> Result<(), Failure> {
