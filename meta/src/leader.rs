@@ -189,13 +189,13 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
     let mut ticks = tokio::time::interval(TICK.min(dead_after / 4));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut reign: Option<Reign> = None;
-    let mut listening_since = Instant::now();
+    let (mut listening_since, mut ticked_at) = (Instant::now(), Instant::now());
     loop {
-        let asleep_since = Instant::now();
         ticks.tick().await;
+        let pause = std::mem::replace(&mut ticked_at, Instant::now()).elapsed();
         // A leader that was absent or stood still has missed heartbeats. The silence of nodes then says nothing.
         let is_absent = group.is_resting() || !group.is_undoubted_leader();
-        if is_absent || asleep_since.elapsed() > dead_after * 3 / 4 {
+        if is_absent || pause > dead_after * 3 / 4 {
             listening_since = Instant::now();
         }
         let now_reign = group.reign();

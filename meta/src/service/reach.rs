@@ -62,6 +62,8 @@ impl Running {
         let request = wire::RenewRequest { wire_version: WIRE_VERSION, transactions: Vec::new() };
         let mut client = DataNodeClient::new(self.channels.channel(&address));
         let reach = match timeout(ANSWER_WAIT, client.renew(request)).await {
+            // A call within this process shows nothing about its network.
+            Ok(Ok(_)) if self.channels.data_node(&address).is_some() => Reach::Fine,
             Ok(Ok(_)) => {
                 self.observed.note_answer(node);
                 Reach::Fine
