@@ -88,7 +88,7 @@ impl Shared {
         let Some(server) = target.and_then(|target| TcpStream::connect(target).ok()) else { return };
         // The others wait for small messages.
         let _ = (client.set_nodelay(true), server.set_nodelay(true));
-        let owner = client.peer_addr().ok().and_then(|peer| process_at(peer.port())).unwrap_or(u32::MAX);
+        let owner = process_behind(&client).unwrap_or(u32::MAX);
         let is_silent = Arc::<AtomicBool>::default();
         self.connections.lock().unwrap().push(Arc::clone(&is_silent));
         let (Ok(client_too), Ok(server_too)) = (client.try_clone(), server.try_clone()) else { return };
@@ -122,12 +122,12 @@ fn pump(mut from: TcpStream, mut to: TcpStream, bytes: &AtomicUsize, is_held: im
     let _ = (from.shutdown(Shutdown::Both), to.shutdown(Shutdown::Both));
 }
 
-/// The process whose socket has this local port.
-fn process_at(port: u16) -> Option<u32> {
+/// The process at the other end of a connection. Its port alone may also belong to other connections.
+fn process_behind(client: &TcpStream) -> Option<u32> {
+    let (from, to) = (client.peer_addr().ok()?.port(), client.local_addr().ok()?.port());
+    let ends = format!("0100007F:{from:04X} 0100007F:{to:04X}");
     let table = std::fs::read_to_string("/proc/net/tcp").ok()?;
-    let local = format!("0100007F:{port:04X}");
-    let socket = table.lines().map(|line| line.split_whitespace().collect::<Vec<_>>());
-    let socket = socket.into_iter().find(|fields| fields.get(1) == Some(&local.as_str()))?.get(9)?.to_string();
+    let socket = table.lines().find(|line| line.contains(&ends))?.split_whitespace().nth(9)?;
     let link = format!("socket:[{socket}]");
     let processes = std::fs::read_dir("/proc").ok()?.flatten();
     processes.filter_map(|entry| entry.file_name().to_str()?.parse().ok()).find(|process| has_file(*process, &link))
