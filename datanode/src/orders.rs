@@ -141,7 +141,7 @@ impl Reporter {
 
     /// Sends reports to one member until it stops answering.
     async fn report_to(&self, address: &str) -> Result<(), Status> {
-        // The first report waits for the member's answer to the call. A node that receives nothing must count as dead.
+        // Each report waits for the member's previous answer. A node that receives nothing must count as dead.
         let (sender, receiver) = mpsc::channel(REPORTS_MAX);
         let mut client = self.cluster.meta.client(address);
         let call = client.report(ReceiverStream::new(receiver));
@@ -153,7 +153,7 @@ impl Reporter {
         let mut orders = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
         let mut heartbeat = tokio::time::interval(self.heartbeat);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Skip);
-        let mut heard = Instant::now();
+        let (mut heard, mut is_answered) = (Instant::now(), true);
         loop {
             let is_overdue = heard.elapsed() > self.heartbeat * 3 / 2;
             tokio::select! {
@@ -161,7 +161,7 @@ impl Reporter {
                 () = self.cluster.meta.find_successor(address), if is_overdue => return Ok(()),
                 order = orders.message() => match order? {
                     Some(order) => {
-                        heard = Instant::now();
+                        (heard, is_answered) = (Instant::now(), true);
                         self.obey(&order);
                     }
                     None => return Ok(()),
@@ -170,8 +170,10 @@ impl Reporter {
                     if heard.elapsed() > silence_max {
                         return Err(Status::deadline_exceeded("no sign of life"));
                     }
-                    // If the queue is full, the report in it will do.
-                    let _ = sender.try_send(self.report());
+                    if std::mem::take(&mut is_answered) {
+                        // If the queue is full, the report in it will do.
+                        let _ = sender.try_send(self.report());
+                    }
                 }
             }
         }
