@@ -17,6 +17,9 @@ use crate::visibility::{Outcome, View};
 /// Number of deletions that are matched with a batch row by row. Sorting its hashes costs about as much.
 const PASSES_MAX: usize = 8;
 
+/// Memory of a deletion beside its hashes: the deletion itself, and its entry in the hits of a segment or batch.
+const DELETION_OVERHEAD_BYTES: usize = 256;
+
 /// The rows that a deletion names.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct DeletedRows {
@@ -30,6 +33,12 @@ impl DeletedRows {
     pub fn overlaps(&self, time: Option<(i64, i64)>) -> bool {
         let (Some((min, max)), Some((other_min, other_max))) = (self.time, time) else { return true };
         min <= other_max && other_min <= max
+    }
+
+    /// Memory of a listed deletion of these rows, about.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        DELETION_OVERHEAD_BYTES + self.hashes.as_deref().map_or(0, size_of_val)
     }
 
     /// Whether both may name the same row.
@@ -90,6 +99,11 @@ impl Deletion {
 
     pub fn undo(&self) {
         self.is_undone.set(true);
+    }
+
+    #[must_use]
+    pub fn is_undone(&self) -> bool {
+        self.is_undone.get()
     }
 
     /// Whether the deletion hides its rows from a reader with this view.

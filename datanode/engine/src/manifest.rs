@@ -4,6 +4,7 @@
 
 mod state;
 mod v2;
+mod versions;
 
 use std::path::Path;
 
@@ -16,6 +17,7 @@ use crate::layout::MANIFEST_NAME;
 use crate::stored::{self, OrderV2, SchemaV1, SortKeyV1};
 
 pub use self::state::StateV3;
+pub use self::versions::{Versions, validate_rewrite};
 
 pub const MANIFEST_FORMAT_VERSION: u32 = 3;
 /// The oldest version that a release wrote.

@@ -35,6 +35,7 @@ pub use self::messages::{Append, Effect, Message, Outgoing, Progress};
 pub use self::peers::ReplicaLimits;
 pub use self::requests::{Answer, Decide, Decision, Question, Resolve, Step, Undo, Write, WriteAnswer, WriteMode};
 pub use self::role::Role;
+pub(crate) use self::state::deletion_of;
 pub use self::state::{ANY_TIME, CompressionWish, Ended, Piece, ReplicaState, Stage, Verdict};
 
 pub struct Replica {
@@ -241,7 +242,7 @@ impl Replica {
         std::mem::take(&mut self.effects)
     }
 
-    /// Refuses snapshots below `horizon` from now on, so that their row versions may be merged or removed (R24).
+    /// Refuses snapshots below `horizon` from now on, so that rows deleted up to it may be removed (R24).
     pub fn raise_horizon(&mut self, horizon: Ts) {
         self.state.horizon = self.state.horizon.max(horizon);
     }
@@ -251,6 +252,7 @@ impl Replica {
         let horizon = self.state.horizon;
         for (_, purged) in self.state.deletions.extract_if(.., |(lsn, _)| is_purged(*lsn)) {
             assert!(purged.commit().is_some_and(|commit| commit <= horizon), "a snapshot can still see purged rows");
+            self.state.deletion_bytes -= purged.rows.memory_bytes();
         }
     }
 

@@ -40,6 +40,7 @@ mod rewrite;
 mod compact;
 mod compress;
 mod purge;
+mod restamp;
 
 mod piece;
 mod stream;
@@ -186,6 +187,12 @@ impl<D: Disk> Shard<D> {
         inner.chunks.borrow().values().for_each(|chunk| inner.note_work(chunk));
         let listing = Rc::downgrade(&inner);
         inner.wal.list_chunks_by(Box::new(move || listing.upgrade().map_or_else(Vec::new, |inner| inner.inventory())));
+        for (id, covered) in recovered.covered {
+            let Ok(chunk) = inner.chunk(id) else { continue };
+            if let Err(error) = inner.restamp(&chunk, &covered).await {
+                inner.note_background(error, "rows that an older release may have hidden were not restored");
+            }
+        }
         inner.release_log().await?;
         let loops: [(Queue, LocalBoxFuture<'static, ()>); 4] = [
             (commits, Rc::clone(&inner).commit_loop().boxed_local()),
@@ -253,7 +260,7 @@ impl<D: Disk> Shard<D> {
     ) -> Result<Vec<(TransactionId, ChunkId)>, Refusal> {
         self.inner().check_alive()?;
         let chunk = self.inner().chunk(chunk)?;
-        chunk.state.borrow().check_history(snapshot, self.inner().rewrites.horizon.get())?;
+        chunk.state.borrow().replica.check_history(snapshot)?;
         // A pending record that is refused fails its writer only. The reader looks again.
         while self.inner().start(&chunk, |state| state.replica.begin_read(epoch, snapshot))?.finish().await.is_err() {}
         let state = chunk.state.borrow();
@@ -295,7 +302,7 @@ impl<D: Disk> Shard<D> {
             if state.replica.epoch() <= scan.epoch {
                 state.replica.check(scan.epoch)?;
             }
-            state.check_history(scan.snapshot, inner.rewrites.horizon.get())?;
+            state.replica.check_history(scan.snapshot)?;
         }
         Ok(chunk)
     }
@@ -340,13 +347,6 @@ impl<D: Disk> Shard<D> {
         let inner = Rc::clone(self.inner());
         let compacted = self.in_background(async move { inner.compact_all().await }).await;
         compacted.map_err(|error| self.inner().fail_if_unsynced(error))
-    }
-
-    /// Declares that snapshots below `horizon` are never read again (R24), so that rewrites may merge row versions up
-    /// to it.
-    pub fn raise_history_horizon(&self, horizon: Ts) {
-        let raised = self.inner().rewrites.horizon.get().max(horizon);
-        self.inner().rewrites.horizon.set(raised);
     }
 
     /// Runs work in the queue of rewrites, which has few shares. The work finishes even when the caller is gone.

@@ -30,6 +30,7 @@ use rand::{Rng, SeedableRng};
 use rand_chacha::ChaCha8Rng;
 
 use crate::ledger::{self, Group, Ledger, Seen, Standing};
+use crate::seeds::panic_text;
 
 const CHUNKS: [ChunkId; 2] = [ChunkId(7), ChunkId(8)];
 const CLIENTS: u64 = 3;
@@ -187,10 +188,7 @@ pub fn run(seed: u64, plant: Option<EnginePlant>) -> Result<EngineSummary, Engin
     let what = match ran {
         Ok(Ok(summary)) => return Ok(summary),
         Ok(Err(what)) => what,
-        Err(panic) => {
-            let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
-            format!("panic: {}", text.unwrap_or("without words"))
-        }
+        Err(panic) => panic_text(panic.as_ref()),
     };
     Err(EngineBroken { seed, life: life.get(), what })
 }
@@ -211,8 +209,6 @@ struct World {
     random: RefCell<ChaCha8Rng>,
     ledger: Ledger,
     oracle: Cell<u64>,
-    /// Snapshots below this one are no longer read.
-    horizon: Cell<u64>,
     life: Rc<Cell<u64>>,
     sequences: RefCell<[u64; CLIENTS as usize]>,
     /// Writes without an answer, which the next life repeats or asks about.
@@ -237,7 +233,6 @@ impl World {
             random: RefCell::new(ChaCha8Rng::seed_from_u64(seed)),
             ledger: Ledger::default(),
             oracle: Cell::new(10),
-            horizon: Cell::new(0),
             life,
             sequences: RefCell::default(),
             open_writes: RefCell::default(),
@@ -487,7 +482,6 @@ impl World {
                     let how = self.random(5);
                     self.rewrite(shard, chunk, how).await?;
                 }
-                19 if self.random(3) == 0 => self.raise_horizon(shard),
                 _ => executor::sleep(Duration::from_millis(self.random(3000))).await,
             }
             if client == 0 && step == CLIENT_STEPS / 2 {
@@ -592,14 +586,6 @@ impl World {
         }
     }
 
-    /// Raises the horizon. Older snapshots are no longer read, so rewrites may drop old versions.
-    fn raise_horizon(&self, shard: &Shard<SimulatedDisk>) {
-        let horizon = self.oracle.get().saturating_sub(self.random(30)).max(self.horizon.get());
-        self.horizon.set(horizon);
-        self.snapshots.borrow_mut().retain(|(_, snapshot, _)| *snapshot >= horizon);
-        shard.raise_history_horizon(Ts(horizon));
-    }
-
     /// Reads the chunk at a new snapshot and checks the rows.
     async fn check(&self, shard: &Shard<SimulatedDisk>, chunk: ChunkId) -> Step {
         let snapshot = self.tick();
@@ -668,7 +654,6 @@ impl World {
     fn over(&self, refusal: &Refusal, what: &str) -> Step {
         match refusal {
             Refusal::DiskFull(_) | Refusal::Memory(_) | Refusal::Overloaded(_) => Ok(()),
-            Refusal::Snapshot { snapshot, .. } if snapshot.0 < self.horizon.get() => Ok(()),
             // A sector that cannot be read or written is also reported as corruption.
             Refusal::Corruption(what) if self.is_failing.get() && what.contains("os error 5") => Ok(()),
             Refusal::Unavailable(_) | Refusal::OutcomeUnknown(_) => Err(End::Over),

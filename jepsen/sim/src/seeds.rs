@@ -1,6 +1,7 @@
 //! The seeds that a test runs, on all cores. By default these are as many as fit its time limit; a larger number can be
 //! requested. If a seed fails, the smallest one is reported with a command that runs it again.
 
+use std::any::Any;
 use std::fmt::Debug;
 use std::ops::Range;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -101,6 +102,12 @@ pub fn again(test: &str, seed: u64, plant: Option<impl Debug>) -> String {
 pub fn planted<P>(named: impl Fn(&str) -> Option<P>) -> Option<P> {
     let name = std::env::var("MERIDIAN_SIM_PLANT").ok()?;
     Some(named(&name).unwrap_or_else(|| panic!("there is no bug {name} to plant")))
+}
+
+/// The broken promise of a seed that panicked.
+pub(crate) fn panic_text(panic: &(dyn Any + Send)) -> String {
+    let text = panic.downcast_ref::<String>().map(String::as_str).or(panic.downcast_ref::<&str>().copied());
+    format!("panic: {}", text.unwrap_or("without words"))
 }
 
 fn keep_smallest<B>(broken: &mut Option<(u64, B)>, seed: u64, what: B) {

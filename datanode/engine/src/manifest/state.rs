@@ -107,6 +107,7 @@ impl StateV3 {
     pub fn restore(&self) -> ReplicaState {
         let ranges = self.invalidations.iter().map(|(time, commit)| Invalidation { time: *time, commit: Ts(*commit) });
         let wish = self.wish.as_ref().map(|(lsn, order)| (Lsn(*lsn), order.as_ref().map(OrderV2::order)));
+        let deletions: Vec<_> = self.deletions.iter().map(DeletionV3::restore).collect();
         ReplicaState {
             position: LogPosition { epoch: Epoch(self.epoch), lsn: Lsn(self.lsn) },
             horizon: Ts(self.horizon),
@@ -115,7 +116,8 @@ impl StateV3 {
             settled: self.settled.iter().map(SettledV3::restore).collect(),
             ended: self.ended.iter().map(EndedV3::restore).collect(),
             decisions: self.decisions.iter().map(DecisionV3::restore).collect(),
-            deletions: self.deletions.iter().map(DeletionV3::restore).collect(),
+            deletion_bytes: deletions.iter().map(|(_, deletion)| deletion.rows.memory_bytes()).sum(),
+            deletions,
             invalidations: Invalidations(ranges.collect()),
             wish: wish.map(|(lsn, order)| CompressionWish { lsn, order }),
         }

@@ -94,6 +94,8 @@ impl Findings {
             let mut rows = candidates.hits(deletion, &origin)?;
             rows.retain(|row| !self.was_gone(*row, deletion));
             if !rows.is_empty() {
+                // The list began with all rows of the batch, and stays until the flush.
+                rows.shrink_to_fit();
                 self.last_hit.resize(batch.num_rows(), u32::MAX);
                 rows.iter().for_each(|row| self.last_hit[*row as usize] = self.hits.len() as u32);
                 self.hits.push((Rc::clone(deletion), rows));

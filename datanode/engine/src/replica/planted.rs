@@ -23,6 +23,10 @@ pub enum Bug {
     ConflictCheckedEarly,
     /// R24: snapshots below the horizon are served.
     HorizonIgnored,
+    /// R31: a rewrite erases all commit timestamps up to the horizon.
+    CommitsErased,
+    /// R31: a purge erases the commit timestamps that only its own deletions need, while these are still listed.
+    CommitsErasedDuringPurge,
 }
 
 /// Plants a bug in all replicas of this thread.
@@ -30,6 +34,11 @@ pub fn plant(bug: Option<Bug>) {
     PLANTED.set(bug);
 }
 
-pub(super) fn is_planted(bug: Bug) -> bool {
+/// Whether a bug erases commit timestamps. The assertions of R31 then stand back, so that a model has to find it.
+pub(crate) fn erases_commits() -> bool {
+    is_planted(Bug::CommitsErased) || is_planted(Bug::CommitsErasedDuringPurge)
+}
+
+pub(crate) fn is_planted(bug: Bug) -> bool {
     cfg!(debug_assertions) && PLANTED.get() == Some(bug)
 }

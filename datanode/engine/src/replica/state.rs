@@ -31,6 +31,8 @@ pub struct ReplicaState {
     pub decisions: BTreeMap<TransactionId, Verdict>,
     /// Deletions whose rows are still stored, by the LSN of their records.
     pub deletions: Vec<(Lsn, Rc<Deletion>)>,
+    /// Memory of `deletions`.
+    pub deletion_bytes: usize,
     /// Least snapshot that this replica can serve (R24).
     pub horizon: Ts,
     pub invalidations: Invalidations,
@@ -105,7 +107,10 @@ impl ReplicaState {
 
     fn apply_rows(&mut self, lsn: Lsn, rows: &RowsBody) {
         self.settle(rows.transaction.producer, &rows.settled);
-        self.deletions.extend(deletion_of(rows).map(|deletion| (lsn, Rc::new(deletion))));
+        if let Some(deletion) = deletion_of(rows) {
+            self.deletion_bytes += deletion.rows.memory_bytes();
+            self.deletions.push((lsn, Rc::new(deletion)));
+        }
         let added = (rows.added.count > 0).then_some(rows.added.time);
         let deleted = rows.deleted.as_ref().map(|deleted| deleted.time);
         let times = added.into_iter().chain(deleted).map(|time| time.unwrap_or(ANY_TIME));
@@ -141,8 +146,11 @@ impl ReplicaState {
         let pieces = self.stages.get_mut(&transaction).into_iter().flat_map(|stage| stage.pieces.values_mut());
         pieces.filter(|piece| piece.command >= from).for_each(|piece| piece.row_count = 0);
         let undone = self.deletions.extract_if(.., |(_, of)| of.transaction == transaction && of.command >= from);
-        // Segments may have cached the rows that the deletion hits.
-        undone.for_each(|(_, deletion)| deletion.undo());
+        for (_, deletion) in undone {
+            self.deletion_bytes -= deletion.rows.memory_bytes();
+            // Segments may have cached the rows that the deletion hits.
+            deletion.undo();
+        }
     }
 
     /// Forgets the transactions that their producer reports as settled. A stage stays: only its holder ends it (R11).
@@ -160,7 +168,7 @@ impl ReplicaState {
     }
 }
 
-pub(super) fn deletion_of(rows: &RowsBody) -> Option<Deletion> {
+pub(crate) fn deletion_of(rows: &RowsBody) -> Option<Deletion> {
     let deleted = Arc::clone(rows.deleted.as_ref()?);
     Some(Deletion::new(rows.transaction, rows.command, rows.snapshot, deleted, rows.standing.commit()))
 }

@@ -53,6 +53,10 @@ impl Replica {
             return Ok(step);
         }
         self.check_write(write)?;
+        if write.deleted.is_some() {
+            // R31: a commit at or below this snapshot would put the transaction's new rows under its own deletion.
+            self.max_read = self.max_read.max(write.snapshot);
+        }
         let standing = match write.mode {
             WriteMode::OnePhase => Standing::Committed(self.commit_above(write.snapshot)),
             WriteMode::Stage { holder } => Standing::Staged { holder },

@@ -13,7 +13,7 @@ use arrow::datatypes::SchemaRef;
 use arrow::error::ArrowError;
 use futures::lock::Mutex;
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId, TableId, Ts};
+use meridian_proto::{ChunkId, Epoch, Lsn, Refusal, SegmentId, TableId};
 
 use super::due::Due;
 use super::hidden::ChunkDeletions;
@@ -25,7 +25,7 @@ use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout;
-use crate::manifest::{CompressionV2, ManifestV3};
+use crate::manifest::{CompressionV2, ManifestV3, Versions};
 use crate::memtable::{Frozen, Memtable, Reading};
 use crate::pace::executor;
 use crate::record::SpecBody;
@@ -82,6 +82,8 @@ pub struct ChunkState<D: Disk> {
 /// Facts about a chunk's folder.
 pub struct ChunkFiles<D: Disk> {
     pub has_manifest: bool,
+    /// The facts of the manifest on disk that the next one must respect (R31).
+    pub versions: Versions,
     /// Position in the WAL at which the chunk arrived as a copy.
     pub arrived_at: WalPosition,
     pub segment_next: SegmentId,
@@ -98,9 +100,9 @@ pub struct ChunkTimers {
     pub oldest_row: Option<Instant>,
     /// Time of the first decision about a run that the manifest does not know yet.
     pub decided_since: Option<Instant>,
-    /// A moment, and the LSN of the last deletion then. Once the history has passed since that moment, the rows of all
-    /// deletions up to that LSN can be purged.
-    pub purge_mark: Option<(Instant, Lsn)>,
+    /// A moment, and the sorted LSNs of the deletions that were committed by then. Their rows can be purged once the
+    /// history has passed since that moment.
+    pub purge_mark: Option<(Instant, Rc<[Lsn]>)>,
 }
 
 impl<D: Disk> Chunk<D> {
@@ -186,6 +188,7 @@ impl<D: Disk> ChunkState<D> {
             segments: Vec::new(),
             files: ChunkFiles {
                 has_manifest: false,
+                versions: Versions::default(),
                 arrived_at: WalPosition::default(),
                 segment_next: SegmentId(1),
                 compression: None,
@@ -209,6 +212,7 @@ impl<D: Disk> ChunkState<D> {
         }
         let files = ChunkFiles {
             has_manifest: true,
+            versions: Versions::of(manifest),
             arrived_at: manifest.arrived_at.into(),
             segment_next: SegmentId(manifest.segment_next),
             compression: manifest.compression.clone(),
@@ -242,10 +246,14 @@ impl<D: Disk> ChunkState<D> {
 
     /// The current deletions, for a reader of segments.
     pub fn chunk_deletions(&self) -> ChunkDeletions {
-        if self.replica.state().deletions.is_empty() {
-            return ChunkDeletions::default();
-        }
-        ChunkDeletions { all: self.replica.state().deletions.as_slice().into(), time: self.sort.time }
+        let all = self.replica.state().deletions.as_slice().into();
+        ChunkDeletions { all, schema: Arc::clone(&self.schema), time: self.sort.time }
+    }
+
+    /// The deletions that may hide rows wrongly, because an older release has erased commit timestamps that they need.
+    pub fn doubted_deletions(&self) -> impl Iterator<Item = &Rc<Deletion>> {
+        let has_erased = self.segments.iter().any(|segment| segment.stored.has_erased_commits());
+        self.deletions().filter(move |deletion| has_erased && deletion.snapshot < self.replica.state().horizon)
     }
 
     /// The rows in memory that a reader sees, in order of arrival. Batches outside of `bounds` may be left out.
@@ -266,15 +274,6 @@ impl<D: Disk> ChunkState<D> {
     /// Whether the chunk has nothing to flush.
     pub fn is_at_rest(&self) -> bool {
         self.memtable.is_empty() && self.timers.decided_since.is_none()
-    }
-
-    /// R24: refuses snapshots below the horizon, since row versions that they need may be gone.
-    pub fn check_history(&self, snapshot: Ts, horizon: Ts) -> Result<(), Refusal> {
-        let horizon = horizon.max(self.replica.state().horizon);
-        if snapshot >= horizon {
-            return Ok(());
-        }
-        Err(Refusal::Snapshot { snapshot, reason: format!("the history before {horizon} is not kept any more") })
     }
 
     /// Takes a number that no segment of the chunk ever had.

@@ -1,11 +1,10 @@
 //! Compaction in the background: one job at a time over all chunks of the shard, so that one memory budget is enough.
 
-use std::cell::Cell;
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
 use futures::lock::Mutex;
-use meridian_proto::{ChunkId, Ts};
+use meridian_proto::ChunkId;
 use tracing::debug;
 
 use super::Inner;
@@ -13,7 +12,7 @@ use super::chunk::{Chunk, ChunkState};
 use super::due::Due;
 use super::live_segment::LiveSegment;
 use super::pick::{self, Job, RunFacts};
-use super::rewrite::{CompressionChange, Rewrite};
+use super::rewrite::{CompressionChange, Rewrite, RowEdit};
 use crate::disk::{Disk, DiskFile};
 use crate::error::EngineError;
 use crate::order::RowOrder;
@@ -31,13 +30,11 @@ pub struct Rewrites {
     pub turn: Mutex<()>,
     /// Raised when a compaction ends.
     pub finished: Signal,
-    /// Snapshots below this one are never read again (R24).
-    pub horizon: Cell<Ts>,
 }
 
 impl Rewrites {
     pub fn new(queue: Queue, due: Rc<Due>) -> Self {
-        Self { queue, due, turn: Mutex::new(()), finished: Signal::default(), horizon: Cell::default() }
+        Self { queue, due, turn: Mutex::new(()), finished: Signal::default() }
     }
 }
 
@@ -52,18 +49,19 @@ impl<D: Disk> Inner<D> {
             if self.follow_next_wish(executor::now()).await {
                 continue;
             }
-            if let Some(chunk) = self.pick_compaction(executor::now()) {
-                self.compact_noted(&chunk).await;
+            // Purges and compactions take turns: steady writes would otherwise keep deleted rows for ever.
+            let compaction = self.pick_compaction(executor::now());
+            if let Some(chunk) = &compaction {
+                self.compact_noted(chunk).await;
                 self.rewrites.finished.raise();
-                continue;
             }
             let now = executor::now();
             let purge = match self.next_purge(now) {
-                Ok((chunk, upto)) if !self.is_read_only() => {
-                    self.purge_noted(&chunk, upto).await;
+                Ok((chunk, due)) => {
+                    self.purge_noted(&chunk, due).await;
                     continue;
                 }
-                Ok(_) => None,
+                Err(_) if compaction.is_some() => continue,
                 Err(wait) => wait.map(|wait| now + wait),
             };
             let retry = self.next_retry(now).into_iter().chain(purge).min();
@@ -172,7 +170,7 @@ impl<D: Disk> Inner<D> {
             let Some(job) = pick::pick(&facts(&state), self.options.compaction) else { return Ok(false) };
             let order = RowOrder::from(&state.sort);
             let inputs = inputs(&state, &job);
-            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, purged: Rc::default() }
+            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
         };
         let fresh = self.rewrite(&rewrite, CompressionChange::Keep).await?;
         let rows: u64 = fresh.iter().map(|segment| segment.rows).sum();

@@ -11,7 +11,7 @@ use meridian_proto::{ChunkId, ColumnId, Epoch, Lsn, Refusal};
 use tracing::info;
 
 use super::chunk::{Chunk, ChunkState};
-use super::rewrite::{CompressionChange, Rewrite};
+use super::rewrite::{CompressionChange, Rewrite, RowEdit};
 use super::{Inner, Shard};
 use crate::disk::Disk;
 use crate::error::EngineError;
@@ -199,7 +199,7 @@ impl<D: Disk> Inner<D> {
         let plain_bytes: u64 = plain.map(|segment| segment.stored.file_bytes).sum();
         let before = state.files.compression.as_ref().map_or(0, |compression| compression.bytes_before);
         Some((
-            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true, purged: Rc::default() },
+            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: true, edit: RowEdit::Keep },
             before + plain_bytes,
         ))
     }
@@ -221,7 +221,7 @@ impl<D: Disk> Inner<D> {
             let compressed = state.segments.iter().filter(|segment| segment.is_compressed.get());
             let order = RowOrder::from(&state.sort);
             let inputs = compressed.cloned().collect();
-            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, purged: Rc::default() }
+            Rewrite { chunk: Rc::clone(chunk), inputs, order, is_compressed: false, edit: RowEdit::Keep }
         };
         self.rewrite(&rewrite, CompressionChange::Wished(wish, None)).await?;
         self.finish_rewrite(rewrite).await?;

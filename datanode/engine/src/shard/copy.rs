@@ -152,6 +152,7 @@ impl<D: Disk> Shard<D> {
             Ok(state) => state,
             Err(refusal) => return inner.delete_folder(id).await.and(Err(refusal)),
         };
+        inner.count_deletions(0, state.replica.state().deletion_bytes);
         let chunk = Chunk::new(id, &inner.options, state, &inner.rewrites.due);
         inner.removals.pins.borrow_mut().remove(&id);
         inner.note_work(&chunk);

@@ -22,11 +22,12 @@ use crate::deletion::Deletions;
 use crate::disk::Disk;
 use crate::error::EngineError;
 use crate::layout;
-use crate::manifest::{self, ManifestV3, RunV1, SegmentV2};
+use crate::manifest::{self, ManifestV3, RunV1, SegmentV2, Versions};
 use crate::memtable::Contents;
 use crate::memtable::sort::{Unsorted, sorted};
 use crate::order::RowOrder;
 use crate::pace::{Signal, breathe, executor, wait_at_most};
+use crate::replica::planted::erases_commits;
 use crate::scan::SortKey;
 use crate::segment::{self, SegmentLimits, SegmentRows, SegmentSpec, SegmentSummary};
 use crate::visibility::Outcome;
@@ -314,6 +315,10 @@ impl<D: Disk> Inner<D> {
     ) -> Result<(), EngineError> {
         manifest.segment_next = chunk.state.borrow().files.segment_next.0;
         manifest.state.horizon = chunk.state.borrow().replica.state().horizon.0;
+        let versions = Versions::of(manifest);
+        // A process that ends here loses nothing. A manifest that breaks the invariant loses rows for good.
+        let valid = chunk.state.borrow().files.versions.validate(&versions);
+        assert!(valid.is_ok() || erases_commits(), "the manifest of chunk {} breaks R31: {valid:?}", chunk.id);
         let owner = self.options.owner_of(chunk.id);
         let stored = manifest::store(&self.disk, &chunk.directory, owner, manifest).await;
         if stored.as_ref().is_err_and(EngineError::is_disk_full) {
@@ -321,7 +326,10 @@ impl<D: Disk> Inner<D> {
             // the new manifest may be in place, so its segments must stay.
             self.discard(chunk, fresh.iter().map(SegmentV2::id)).await;
         }
-        chunk.state.borrow_mut().files.has_manifest |= stored.is_ok();
+        if stored.is_ok() {
+            let files = &mut chunk.state.borrow_mut().files;
+            (files.has_manifest, files.versions) = (true, versions);
+        }
         stored
     }
 

@@ -2,6 +2,7 @@
 //! rows, and the segment keeps them.
 
 use std::rc::Rc;
+use std::sync::Arc;
 
 use meridian_proto::schema::TableSchema;
 use meridian_proto::{ColumnId, Lsn};
@@ -15,22 +16,19 @@ use crate::pace::breathe_reading;
 use crate::segment::SegmentReader;
 
 /// The deletions of a chunk when a reader asked for them.
-#[derive(Clone, Default)]
+#[derive(Clone)]
 pub struct ChunkDeletions {
     /// Deletions by the LSN of their records.
     pub all: Rc<[(Lsn, Rc<Deletion>)]>,
+    /// The columns that their hashes cover. A hash under another schema may miss its row.
+    pub schema: Arc<TableSchema>,
     /// The column that their time ranges refer to.
     pub time: Option<ColumnId>,
 }
 
 impl<F: DiskFile> LiveSegment<F> {
     /// Finds the rows that are hit by deletions since the last call.
-    pub async fn find_hits(
-        &self,
-        reader: &SegmentReader<F>,
-        schema: &TableSchema,
-        deletions: &ChunkDeletions,
-    ) -> Result<(), EngineError> {
+    pub async fn find_hits(&self, reader: &SegmentReader<F>, deletions: &ChunkDeletions) -> Result<(), EngineError> {
         let Some((newest, _)) = deletions.all.last() else { return Ok(()) };
         let known = self.hits.upto();
         if *newest <= known {
@@ -45,7 +43,7 @@ impl<F: DiskFile> LiveSegment<F> {
             let time = reader.row_group(row_group).time;
             let fresh: Vec<_> = fresh.iter().copied().filter(|(_, deletion)| deletion.rows.overlaps(time)).collect();
             if !fresh.is_empty() {
-                found.extend(self.hits_in(reader, row_group, schema, deletions.time, &fresh).await?);
+                found.extend(self.hits_in(reader, row_group, &deletions.schema, deletions.time, &fresh).await?);
             }
         }
         self.hits.add(*newest, found);

@@ -43,7 +43,12 @@ impl Hits {
         let known = self.upto.replace(self.upto.get().max(upto));
         let mut by_row_group = self.by_row_group.borrow_mut();
         for hit in hits.into_iter().filter(|hit| hit.bitmap.deletion > known.0) {
-            by_row_group.entry(hit.bitmap.row_group as usize).or_default().push(hit);
+            let hits = by_row_group.entry(hit.bitmap.row_group as usize).or_default();
+            // No purge rewrites the segment for a deletion that was rolled back, so its hits would stay for ever.
+            if hits.len() == hits.capacity() {
+                hits.retain(|hit| !hit.deletion.is_undone());
+            }
+            hits.push(hit);
         }
     }
 

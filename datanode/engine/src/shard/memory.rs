@@ -10,6 +10,7 @@ use meridian_proto::{Refusal, TransactionId};
 use super::Inner;
 use super::chunk::{Chunk, ChunkState};
 use super::space::read_only;
+use crate::deletion::DeletedRows;
 use crate::disk::Disk;
 use crate::pace::{Signal, executor, wait_at_most};
 
@@ -24,6 +25,8 @@ pub struct WriteMemory {
     pending_bytes: Cell<usize>,
     /// Memory of undecided transactions' rows in memtables.
     pub staged_bytes: Cell<usize>,
+    /// Memory of the listed deletions, which no flush frees.
+    deletion_bytes: Cell<usize>,
     pub freed: Signal,
     pub waiting_writers: WaitingWriters,
 }
@@ -33,8 +36,11 @@ impl<D: Disk> Inner<D> {
     pub fn counting<T>(&self, chunk: &Chunk<D>, change: impl FnOnce(&mut ChunkState<D>) -> T) -> T {
         let mut state = chunk.state.borrow_mut();
         let (memory, staged) = (state.memory_bytes(), state.memtable.staged_bytes());
-        let pending = state.pending.bytes();
+        let (pending, deletions) = (state.pending.bytes(), state.replica.state().deletion_bytes);
         let result = change(&mut state);
+        if !chunk.is_removed() {
+            self.count_deletions(deletions, state.replica.state().deletion_bytes);
+        }
         self.memory.pending_bytes.set(self.memory.pending_bytes.get() + state.pending.bytes() - pending);
         self.memory.bytes.set(self.memory.bytes.get() + state.memory_bytes() - memory);
         self.memory.staged_bytes.set(self.memory.staged_bytes.get() + state.memtable.staged_bytes() - staged);
@@ -47,6 +53,28 @@ impl<D: Disk> Inner<D> {
         let chunks = self.chunks.borrow();
         self.memory.bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memory_bytes()).sum());
         self.memory.staged_bytes.set(chunks.values().map(|chunk| chunk.state.borrow().memtable.staged_bytes()).sum());
+        self.memory.deletion_bytes.set(self.held_deletion_bytes());
+    }
+
+    /// Notes that the memory of a chunk's deletions has changed.
+    pub fn count_deletions(&self, before: usize, after: usize) {
+        self.memory.deletion_bytes.set(self.memory.deletion_bytes.get() + after - before);
+    }
+
+    /// Refuses a deletion that does not fit. Waiting is no use: only a purge frees this memory.
+    pub fn check_room_for(&self, deleted: &DeletedRows) -> Result<(), Refusal> {
+        let bytes_max = self.options.deletion_bytes_max;
+        if self.memory.deletion_bytes.get() + deleted.memory_bytes() <= bytes_max {
+            return Ok(());
+        }
+        Err(Refusal::Memory(format!(
+            "the rows that were changed or deleted within data.history take the {bytes_max} bytes of a shard's \
+             data.deletion_memory; change fewer rows at a time, or raise that limit"
+        )))
+    }
+
+    fn held_deletion_bytes(&self) -> usize {
+        self.chunks.borrow().values().map(|chunk| chunk.state.borrow().replica.state().deletion_bytes).sum()
     }
 
     pub fn memory_bytes(&self) -> usize {
@@ -108,7 +136,7 @@ impl<D: Disk> Inner<D> {
     /// Whether the counter equals the memory that the chunks hold.
     pub fn is_counted_right(&self) -> bool {
         let held: usize = self.chunks.borrow().values().map(|chunk| chunk.state.borrow().memory_bytes()).sum();
-        held == self.memory_bytes()
+        held == self.memory_bytes() && self.held_deletion_bytes() == self.memory.deletion_bytes.get()
     }
 }
 

@@ -24,6 +24,9 @@ const BATCH_ROWS: usize = 8192;
 /// Average length from which on stretches are sliced instead of copied: the segment writer joins slices itself.
 const SLICE_ROWS: usize = 512;
 
+/// Rows that get another commit timestamp, by row group.
+pub type Restamped = BTreeMap<usize, Vec<(u32, Ts)>>;
+
 /// A sorted segment that is merged.
 pub struct Source<F: DiskFile> {
     pub reader: Rc<SegmentReader<F>>,
@@ -31,20 +34,15 @@ pub struct Source<F: DiskFile> {
     pub commit: Option<Ts>,
     /// Deleted rows to leave out, sorted, by row group.
     pub gone: Rc<BTreeMap<usize, Vec<u32>>>,
-}
-
-impl<F: DiskFile> Clone for Source<F> {
-    fn clone(&self) -> Self {
-        Self { reader: Rc::clone(&self.reader), commit: self.commit, gone: Rc::clone(&self.gone) }
-    }
+    pub restamped: Rc<Restamped>,
 }
 
 /// Schema and order of the merged rows.
 pub struct MergeTarget {
     pub schema: Arc<TableSchema>,
     pub keys: Keys,
-    /// Commit timestamps up to this one need not be told apart any more.
-    pub history_upto: Ts,
+    /// Greatest commit timestamp that a planted bug erases; 0 without one.
+    pub erased_upto: Ts,
 }
 
 /// Rows of one row group, all columns of the table.
@@ -58,13 +56,16 @@ impl MergeTarget {
     pub async fn read<F: DiskFile>(&self, source: &Source<F>, group: usize) -> Result<GroupRows, EngineError> {
         let rows = source.reader.read(group, &self.schema.columns, &breathe).await?;
         let count = rows.batch.num_rows();
-        let commits = match (source.commit, &rows.commits) {
+        let mut commits = match (source.commit, &rows.commits) {
             (Some(commit), _) => vec![self.kept(commit); count],
             (None, Some(commits)) => (0..count).map(|row| self.kept(commits.get(row))).collect(),
             (None, None) => {
                 return Err(EngineError::Rows(format!("{} has no commits", source.reader.path().display())));
             }
         };
+        for (row, commit) in source.restamped.get(&group).into_iter().flatten() {
+            commits[*row as usize] = commit.0;
+        }
         let Some(gone) = source.gone.get(&group).filter(|gone| !gone.is_empty()) else {
             return Ok(GroupRows { batch: rows.batch, commits });
         };
@@ -74,10 +75,9 @@ impl MergeTarget {
         Ok(GroupRows { commits: is_left.values().set_indices().map(|row| commits[row]).collect(), batch })
     }
 
-    /// R9: commit timestamps are kept as long as a snapshot may need them. Every snapshot above the horizon sees the
-    /// older rows, and one timestamp for all of these takes no space.
+    /// R31: a row keeps its commit timestamp. No reader needs one below the horizon, but a deletion may.
     fn kept(&self, commit: Ts) -> u64 {
-        if commit <= self.history_upto { 0 } else { commit.0 }
+        if commit <= self.erased_upto { 0 } else { commit.0 }
     }
 
     /// The table's columns, all nullable: rows from before a column became NOT NULL may have NULLs in it.

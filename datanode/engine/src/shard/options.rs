@@ -39,6 +39,8 @@ pub struct ShardOptions {
     pub flush_age: Duration,
     /// How long deleted rows are kept for snapshots from before their deletion.
     pub history: Duration,
+    /// Memory of the deletions that are listed until their purge. Above it, writes that delete rows are refused.
+    pub deletion_bytes_max: usize,
     /// How long a write or a scan waits for memory before it is refused.
     pub memory_wait: Duration,
     /// Memory of compaction and compression.
@@ -70,6 +72,8 @@ impl ShardOptions {
             wal_bytes_max: 512 << 20,
             flush_age: Duration::from_secs(600),
             history: Duration::from_secs(600),
+            // 16 bytes for each of 64 million rows.
+            deletion_bytes_max: 1 << 30,
             memory_wait: Duration::from_secs(5),
             // Half of it for row groups of nine segments, 13 MiB each in the TSBS shape; the rest for the rows that are
             // written.

@@ -11,28 +11,43 @@ use tracing::info;
 
 use super::chunk::{Chunk, ChunkState};
 use super::live_segment::LiveSegment;
-use super::rewrite::{CompressionChange, Rewrite};
+use super::rewrite::{CompressionChange, Rewrite, RowEdit};
 use super::{Inner, Shard};
 use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
 
+/// Least time between two looks at a chunk whose deletions cannot be purged yet.
+const LOOK_AFTER: Duration = Duration::from_secs(1);
+
+/// The committed deletions that a purge takes.
+pub enum Purgeable {
+    All,
+    /// The deletions with these sorted LSNs.
+    Marked(Rc<[Lsn]>),
+}
+
 impl<D: Disk> Shard<D> {
     /// Removes all deleted rows of a chunk now.
     pub async fn purge(&self, chunk: ChunkId) -> Result<(), Refusal> {
         let (inner, chunk) = (Rc::clone(self.inner()), self.inner().chunk(chunk)?);
-        let purged = self.in_background(async move { inner.purge_chunk(&chunk, Lsn(u64::MAX)).await }).await;
+        let purged = self.in_background(async move { inner.purge_chunk(&chunk, &Purgeable::All).await }).await;
         purged.map_err(|error| self.inner().fail_if_unsynced(error).into())
     }
 }
 
 impl<D: Disk> Inner<D> {
-    /// Removes the rows of decided deletions up to this LSN.
-    pub async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, upto: Lsn) -> Result<(), EngineError> {
+    /// Raises the horizon, rewrites the segments without the deleted rows, and then forgets the deletions. Each step
+    /// leaves a state that readers, a crash and a copy may meet (R31).
+    async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, which: &Purgeable) -> Result<(), EngineError> {
         let _turn = self.rewrites.turn.lock().await;
         let _rewriting = chunk.rewriting.lock().await;
         // Chosen before the flush, so that all rows that they hit are in segments that the manifest knows as committed.
-        let (lsns, due): (Vec<Lsn>, Vec<_>) = chunk.state.borrow().decided_deletions(upto).cloned().unzip();
+        let is_due = |(lsn, _): &&(Lsn, Rc<Deletion>)| match which {
+            Purgeable::All => true,
+            Purgeable::Marked(lsns) => lsns.binary_search(lsn).is_ok(),
+        };
+        let (lsns, due): (Vec<Lsn>, Vec<_>) = chunk.state.borrow().decided_deletions().filter(is_due).cloned().unzip();
         let Some(newest) = due.iter().filter_map(|deletion| deletion.commit()).max() else { return Ok(()) };
         self.flush_chunk(chunk).await?;
         // A reader with an older snapshot would miss the removed rows.
@@ -56,61 +71,61 @@ impl<D: Disk> Inner<D> {
         segment: Rc<LiveSegment<D::File>>,
         due: &Rc<[Rc<Deletion>]>,
     ) -> Result<usize, EngineError> {
-        let (schema, deletions) = {
-            let state = chunk.state.borrow();
-            (Rc::new(TableSchema::clone(&state.schema)), state.chunk_deletions())
-        };
+        let deletions = chunk.state.borrow().chunk_deletions();
         let reader = segment.reader(&self.disk, chunk.folder(), self.options.cluster, &self.opened).await?;
-        segment.find_hits(&reader, &schema, &deletions).await?;
+        segment.find_hits(&reader, &deletions).await?;
         drop(reader);
         let rows = segment.hits.of(due).values().map(Vec::len).sum();
         if rows == 0 {
             return Ok(0);
         }
-        let rewrite = Rewrite {
-            chunk: Rc::clone(chunk),
-            order: segment.stored.order.order(),
-            is_compressed: segment.is_compressed.get(),
-            inputs: vec![segment],
-            purged: Rc::clone(due),
-        };
+        let rewrite = Rewrite::of_one(chunk, segment, RowEdit::Purge(Rc::clone(due)));
         self.rewrite(&rewrite, CompressionChange::Keep).await?;
         self.finish_rewrite(rewrite).await?;
         Ok(rows)
     }
 
-    /// The next chunk whose deleted rows were kept for long enough, with the LSN of the last deletion to purge.
-    /// Otherwise the time until the next look, if any chunk has deletions.
-    pub fn next_purge(&self, now: Instant) -> Result<(Rc<Chunk<D>>, Lsn), Option<Duration>> {
-        let (mut wait, mut due) = (None::<Duration>, None);
+    /// The next chunk whose deleted rows were kept for long enough, with the deletions to purge. Otherwise the time
+    /// until the next look, if any chunk has deletions.
+    pub fn next_purge(&self, now: Instant) -> Result<(Rc<Chunk<D>>, Purgeable), Option<Duration>> {
+        let mut wait = None::<Duration>;
+        // The most urgent purge so far: one that records wait for, or else the one with the oldest mark.
+        let mut next: Option<(Option<Instant>, Rc<Chunk<D>>, Purgeable)> = None;
         let chunks = self.chunks.borrow();
         self.rewrites.due.retain_deletions(|id| {
             let Some(chunk) = chunks.get(id) else { return false };
             let mut state = chunk.state.borrow_mut();
-            let Some((newest, _)) = state.replica.state().deletions.last() else {
-                state.timers.purge_mark = None;
-                return false;
+            let mark = state.purge_mark(now);
+            let left = mark.as_ref().map(|(since, _)| self.options.history.saturating_sub(now - *since));
+            // A rewrite needs space before it frees any.
+            let is_possible =
+                !self.is_read_only() && !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
+            let due = match mark {
+                _ if state.awaits_purge() => Some((None, Purgeable::All)),
+                Some((since, lsns)) if left == Some(Duration::ZERO) => Some((Some(since), Purgeable::Marked(lsns))),
+                _ => None,
             };
-            let newest = *newest;
-            let (since, upto) = *state.timers.purge_mark.get_or_insert((now, newest));
-            let left = self.options.history.saturating_sub(now - since);
-            let (left, upto) = if state.awaits_purge() { (Duration::ZERO, newest) } else { (left, upto) };
-            let is_possible = !chunk.is_leaving() && chunk.rewrite_after.get().is_none_or(|at| at <= now);
-            if due.is_none() && left.is_zero() && is_possible && state.decided_deletions(upto).next().is_some() {
-                state.timers.purge_mark = None;
-                due = Some((Rc::clone(chunk), upto));
-                return true;
+            let left = if due.is_some() { LOOK_AFTER } else { left.unwrap_or_default().max(LOOK_AFTER) };
+            if let Some((since, which)) = due.filter(|_| is_possible)
+                && next.as_ref().is_none_or(|(oldest, ..)| since < *oldest)
+            {
+                next = Some((since, Rc::clone(chunk), which));
             }
-            let left = left.max(Duration::from_secs(1));
-            wait = Some(wait.map_or(left, |wait| wait.min(left)));
-            true
+            let has_deletions = !state.replica.state().deletions.is_empty();
+            if has_deletions {
+                wait = Some(wait.map_or(left, |wait| wait.min(left)));
+            }
+            has_deletions
         });
-        due.ok_or(wait)
+        next.map(|(_, chunk, which)| (chunk, which)).ok_or(wait)
     }
 
     /// Purges a chunk for the compaction loop. After a failure the chunk is retried later.
-    pub async fn purge_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, upto: Lsn) {
-        let purged = self.purge_chunk(chunk, upto).await;
+    pub async fn purge_noted(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, which: Purgeable) {
+        let purged = self.purge_chunk(chunk, &which).await;
+        if purged.is_ok() {
+            chunk.state.borrow_mut().timers.purge_mark = None;
+        }
         self.note_rewrite(chunk, purged, "deleted rows were not removed; it will be tried again");
     }
 }
@@ -120,11 +135,20 @@ impl<D: Disk> ChunkState<D> {
     /// purged before a column is dropped. Deleted rows may have NULLs, so they must be purged before a column refuses
     /// NULL.
     pub fn is_prepared_for(&self, schema: &TableSchema) -> bool {
-        self.decided_deletions(Lsn(u64::MAX)).next().is_none() || !self.schema.is_narrowed_by(schema)
+        self.decided_deletions().next().is_none() || !self.schema.is_narrowed_by(schema)
     }
 
-    fn decided_deletions(&self, upto: Lsn) -> impl Iterator<Item = &(Lsn, Rc<Deletion>)> {
-        let all = self.replica.state().deletions.iter();
-        all.filter(move |(lsn, deletion)| *lsn <= upto && deletion.commit().is_some())
+    /// The chunk's mark, which is set now if it has none. History counts from a deletion's commit and not from its
+    /// record, since snapshots that were taken while its transaction was open still need the rows (R24).
+    fn purge_mark(&mut self, now: Instant) -> Option<(Instant, Rc<[Lsn]>)> {
+        if self.timers.purge_mark.is_none() {
+            let committed: Rc<[Lsn]> = self.decided_deletions().map(|(lsn, _)| *lsn).collect();
+            self.timers.purge_mark = (!committed.is_empty()).then_some((now, committed));
+        }
+        self.timers.purge_mark.clone()
+    }
+
+    fn decided_deletions(&self) -> impl Iterator<Item = &(Lsn, Rc<Deletion>)> {
+        self.replica.state().deletions.iter().filter(|(_, deletion)| deletion.commit().is_some())
     }
 }

@@ -23,7 +23,7 @@ use std::path::Path;
 use std::rc::Rc;
 
 use meridian_proto::ids::SegmentId;
-use meridian_proto::{ChunkId, TransactionId, Ts};
+use meridian_proto::{ChunkId, Lsn, TransactionId, Ts};
 
 use super::chunk::{Chunk, ChunkState};
 use super::due::Due;
@@ -43,6 +43,15 @@ pub(super) struct Recovered<D: Disk> {
     pub past: Past,
     /// Chunks whose removal is in the log.
     pub removed: BTreeSet<ChunkId>,
+    /// Records of the chunks in which an older release may have hidden rows.
+    pub covered: BTreeMap<ChunkId, Covered>,
+}
+
+/// The records in the log that a chunk's manifest covers already.
+pub struct Covered {
+    /// Position of the manifest.
+    upto: Lsn,
+    pub records: BTreeMap<Lsn, LogRecord>,
 }
 
 /// Facts from the log about transactions that an older release may have left without a chunk that decides them.
@@ -72,6 +81,7 @@ pub(super) async fn recover<D: Disk>(
         unknown: BTreeMap::new(),
         removed: BTreeSet::new(),
         outcomes: BTreeMap::new(),
+        covered: BTreeMap::new(),
         rows: 0,
         due: Rc::clone(due),
     };
@@ -101,7 +111,7 @@ pub(super) async fn recover<D: Disk>(
     refuse_lost_chunks(&chunks_directory, &found.listed, &recovery)?;
     let past = Past { is_old: found.is_old, outcomes: std::mem::take(&mut recovery.outcomes) };
     let report = recovery.report(found);
-    Ok(Recovered { wal, chunks: recovery.chunks, report, past, removed: recovery.removed })
+    Ok(Recovered { wal, chunks: recovery.chunks, report, past, removed: recovery.removed, covered: recovery.covered })
 }
 
 /// Row A. Returns the numbers of all chunk folders.
@@ -126,6 +136,9 @@ async fn load_manifests<D: Disk>(
             }
             let state = ChunkState::restore(chunk, options, &manifest)
                 .map_err(|reason| EngineError::corruption(&directory.join(MANIFEST_NAME), 0, reason))?;
+            if state.doubted_deletions().next().is_some() {
+                recovery.covered.insert(chunk, Covered { upto: Lsn(manifest.state.lsn), records: BTreeMap::new() });
+            }
             recovery.chunks.insert(chunk, Chunk::new(chunk, options, state, &recovery.due));
         }
     }
@@ -173,6 +186,7 @@ struct Recovery<D: Disk> {
     unknown: BTreeMap<ChunkId, u64>,
     removed: BTreeSet<ChunkId>,
     outcomes: BTreeMap<TransactionId, Option<Ts>>,
+    covered: BTreeMap<ChunkId, Covered>,
     rows: u64,
     due: Rc<Due>,
 }
@@ -191,8 +205,12 @@ impl<D: Disk> Recovery<D> {
         if record.body == Body::Local(Local::Removed) {
             self.outcomes.extend(state.replica.state().decisions.iter().map(|(id, verdict)| (*id, verdict.commit)));
             self.chunks.remove(&id);
+            self.covered.remove(&id);
             self.removed.insert(id);
             return Ok(());
+        }
+        if let Some(covered) = self.covered.get_mut(&id) {
+            covered.note(record);
         }
         self.rows += replay_into(&mut state, position.file, record).map_err(EngineError::Rows)?;
         Ok(())
@@ -229,6 +247,21 @@ impl<D: Disk> Recovery<D> {
             wal_bytes: found.bytes,
             wal_rows: self.rows,
             cut: found.cut,
+        }
+    }
+}
+
+impl Covered {
+    /// Takes the next record of the log. A cut, or a record with a known LSN, voids the records above it (R8).
+    fn note(&mut self, record: &LogRecord) {
+        match record.body {
+            Body::Local(Local::Cut) => drop(self.records.split_off(&record.lsn.next())),
+            Body::Local(_) => {}
+            _ if record.lsn > self.upto => {}
+            _ => {
+                self.records.split_off(&record.lsn);
+                self.records.insert(record.lsn, record.clone());
+            }
         }
     }
 }

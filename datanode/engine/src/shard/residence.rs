@@ -120,6 +120,7 @@ impl<D: Disk> Inner<D> {
         chunk.note_removal(if logged.is_ok() { Removal::Logged } else { Removal::Refused });
         logged?;
         self.chunks.borrow_mut().remove(&chunk.id);
+        self.count_deletions(chunk.state.borrow().replica.state().deletion_bytes, 0);
         self.counting(chunk, |state| {
             drop(state.memtable.freeze());
             state.frozen = None;

@@ -9,7 +9,7 @@
 //! A rewrite works from the manifest on disk and never from the log. So nothing unacknowledged or undecided gets into a
 //! segment (R8), and the manifest's position in the log stays as it is.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -17,19 +17,20 @@ use std::time::Duration;
 
 use futures::{StreamExt, stream};
 use meridian_proto::schema::TableSchema;
-use meridian_proto::{Lsn, SegmentId, TableId};
+use meridian_proto::{Lsn, SegmentId, TableId, Ts};
 
 use super::Inner;
-use super::chunk::Chunk;
+use super::chunk::{Chunk, ChunkState};
 use super::flush::stored;
 use super::live_segment::LiveSegment;
-use super::merge::{Cursor, GroupRows, Merge, MergeTarget, Source, gathered};
+use super::merge::{Cursor, GroupRows, Merge, MergeTarget, Restamped, Source, gathered};
 use crate::deletion::Deletion;
 use crate::disk::Disk;
 use crate::error::EngineError;
-use crate::manifest::{CompressionV2, ManifestV3, SegmentV2};
+use crate::manifest::{CompressionV2, ManifestV3, SegmentV2, validate_rewrite};
 use crate::order::{Keys, RowOrder, sorted_rows};
 use crate::pace::{breathe, wait_at_most};
+use crate::replica::planted::{Bug, erases_commits, is_planted};
 use crate::scan::SortKey;
 use crate::segment::{
     self, SegmentExpectation, SegmentLimits, SegmentReader, SegmentRows, SegmentSpec, SegmentSummary,
@@ -49,8 +50,16 @@ pub struct Rewrite<D: Disk> {
     pub inputs: Vec<Rc<LiveSegment<D::File>>>,
     pub order: RowOrder,
     pub is_compressed: bool,
-    /// Deletions whose rows are left out.
-    pub purged: Rc<[Rc<Deletion>]>,
+    pub edit: RowEdit,
+}
+
+/// Change that a rewrite makes to the rows.
+pub enum RowEdit {
+    Keep,
+    /// The rows of these deletions are left out.
+    Purge(Rc<[Rc<Deletion>]>),
+    /// Rows of the only input get their erased commit timestamps back.
+    Restamp(Rc<Restamped>),
 }
 
 /// Change that a rewrite makes to the chunk's compression settings.
@@ -58,6 +67,20 @@ pub enum CompressionChange {
     Keep,
     /// The settings that the wish at this LSN asks for.
     Wished(Lsn, Option<CompressionV2>),
+}
+
+impl<D: Disk> Rewrite<D> {
+    /// The rewrite of one segment, which keeps its order as far as the table still has the columns.
+    pub fn of_one(chunk: &Rc<Chunk<D>>, segment: Rc<LiveSegment<D::File>>, edit: RowEdit) -> Self {
+        let (schema, mut order) = (Arc::clone(&chunk.state.borrow().schema), segment.stored.order.order());
+        order.segment_by.retain(|column| schema.position_of(*column).is_some());
+        order.order_by.retain(|by| schema.position_of(by.column).is_some());
+        Self { chunk: Rc::clone(chunk), order, is_compressed: segment.is_compressed.get(), inputs: vec![segment], edit }
+    }
+
+    fn purged(&self) -> &[Rc<Deletion>] {
+        if let RowEdit::Purge(deletions) = &self.edit { deletions } else { &[] }
+    }
 }
 
 impl<D: Disk> Inner<D> {
@@ -88,7 +111,11 @@ impl<D: Disk> Inner<D> {
             is_compressed: rewrite.is_compressed,
             ..stored(summary, &rewrite.order)
         };
-        Ok(written?.iter().map(of).collect())
+        let fresh: Vec<SegmentV2> = written?.iter().map(of).collect();
+        let inputs: Vec<SegmentV2> = rewrite.inputs.iter().map(|input| input.store()).collect();
+        let valid = validate_rewrite(&inputs, work.left_out.get(), &fresh);
+        assert!(valid.is_ok() || erases_commits(), "a rewrite of chunk {} breaks R31: {valid:?}", rewrite.chunk.id);
+        Ok(fresh)
     }
 
     /// Replaces the inputs by the new segments in one step, for readers and on disk. The new segments take the place of
@@ -178,6 +205,16 @@ fn replace<T: Clone>(list: &mut Vec<T>, old: &[SegmentId], id: impl Fn(&T) -> Se
     true
 }
 
+/// The greatest commit timestamp that a planted bug erases.
+fn planted_erasure<D: Disk>(state: &ChunkState<D>, purged: &[Rc<Deletion>]) -> Ts {
+    if !erases_commits() {
+        return Ts(0);
+    }
+    let stays = |deletion: &&Rc<Deletion>| !purged.iter().any(|other| Rc::ptr_eq(deletion, other));
+    let needed = state.deletions().filter(|_| !is_planted(Bug::CommitsErased)).filter(stays).map(|of| of.snapshot);
+    needed.fold(state.replica.state().horizon, Ts::min)
+}
+
 struct Work<'a, D: Disk> {
     inner: &'a Inner<D>,
     chunk: &'a Chunk<D>,
@@ -186,25 +223,23 @@ struct Work<'a, D: Disk> {
     sort: SortKey,
     /// Segments whose files were begun.
     begun: RefCell<Vec<SegmentId>>,
+    /// Number of deleted rows of the inputs that are left out.
+    left_out: Cell<u64>,
 }
 
 impl<'a, D: Disk> Work<'a, D> {
     fn new(inner: &'a Inner<D>, rewrite: &'a Rewrite<D>) -> Result<Self, EngineError> {
-        let mut state = rewrite.chunk.state.borrow_mut();
+        let state = rewrite.chunk.state.borrow();
         let schema = Arc::clone(&state.schema);
         let keys = Keys::new(&rewrite.order, &schema).map_err(|error| EngineError::Rows(error.to_string()))?;
-        // From now on older snapshots are refused, since they could not tell the row versions apart any more. Deletions
-        // find their rows by commit timestamps, so the timestamps that they need are kept.
-        let deleted = state.deletions().map(|deletion| deletion.snapshot).min();
-        let horizon = deleted.map_or(inner.rewrites.horizon.get(), |seen| seen.min(inner.rewrites.horizon.get()));
-        state.replica.raise_horizon(horizon);
         Ok(Self {
             inner,
             chunk: &rewrite.chunk,
-            target: MergeTarget { schema, keys, history_upto: state.replica.state().horizon },
+            target: MergeTarget { schema, keys, erased_upto: planted_erasure(&state, rewrite.purged()) },
             table: state.table,
             sort: SortKey { segment_by: rewrite.order.segment_by.clone(), time: state.sort.time },
             begun: RefCell::default(),
+            left_out: Cell::new(0),
         })
     }
 
@@ -213,15 +248,17 @@ impl<'a, D: Disk> Work<'a, D> {
         for input in &rewrite.inputs {
             let inner = self.inner;
             let reader = input.reader(&inner.disk, self.chunk.folder(), inner.options.cluster, &inner.opened).await?;
-            let gone = if input.run.is_some() || !rewrite.purged.is_empty() {
+            let gone = if input.run.is_some() || !rewrite.purged().is_empty() {
                 let deletions = self.chunk.state.borrow().chunk_deletions();
-                input.find_hits(&reader, &self.target.schema, &deletions).await?;
-                input.hits.to_leave_out(input.run.map(|(transaction, _)| transaction), &rewrite.purged)
+                input.find_hits(&reader, &deletions).await?;
+                input.hits.to_leave_out(input.run.map(|(transaction, _)| transaction), rewrite.purged())
             } else {
                 BTreeMap::new()
             };
             let commit = input.commit.get().filter(|_| input.run.is_some());
-            let source = Source { reader, commit, gone: Rc::new(gone) };
+            self.left_out.set(self.left_out.get() + gone.values().map(|rows| rows.len() as u64).sum::<u64>());
+            let restamped = if let RowEdit::Restamp(rows) = &rewrite.edit { Rc::clone(rows) } else { Rc::default() };
+            let source = Source { reader, commit, gone: Rc::new(gone), restamped };
             if sort_all || input.stored.order.order() != rewrite.order {
                 sources.extend(self.sort(&source).await?);
             } else {
@@ -318,7 +355,7 @@ impl<'a, D: Disk> Work<'a, D> {
     async fn reopen(&self, segment: SegmentId) -> Result<Source<D::File>, EngineError> {
         let expected = SegmentExpectation { cluster: self.inner.options.cluster, chunk: self.chunk.id, segment };
         let reader = SegmentReader::open(&self.inner.disk, &self.chunk.directory, expected).await?;
-        Ok(Source { reader: Rc::new(reader), commit: None, gone: Rc::default() })
+        Ok(Source { reader: Rc::new(reader), commit: None, gone: Rc::default(), restamped: Rc::default() })
     }
 
     /// Sorts the rows of a source into new segments, each as long as memory allows.

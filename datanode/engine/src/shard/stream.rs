@@ -274,7 +274,7 @@ impl<D: Disk> ScanStream<D> {
     async fn open(&mut self, segment: Rc<LiveSegment<D::File>>) -> Result<(), EngineError> {
         let reader = segment.reader(&self.disk, self.chunk.folder(), self.cluster, &self.opened).await?;
         self.chunk.check_not_replaced()?;
-        segment.find_hits(&reader, &self.schema, &self.deletions).await?;
+        segment.find_hits(&reader, &self.deletions).await?;
         let all = reader.row_groups().len();
         let pieces = Piece::all(&reader, &segment, &self.schema, &self.bounds, &self.any_of, &self.view);
         self.statistics.row_groups_pruned += (all - pieces.len()) as u64;

@@ -52,6 +52,7 @@ impl<D: Disk> Shard<D> {
             if inner.is_read_only() {
                 return Err(read_only());
             }
+            write.deleted.as_deref().map_or(Ok(()), |deleted| inner.check_room_for(deleted))?;
             inner.wait_for_memory(write.transaction, write.rows.len()).await?;
         }
         let started = inner.start(&chunk, |state| state.write(&write))?;

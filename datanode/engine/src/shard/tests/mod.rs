@@ -8,6 +8,7 @@ mod faults;
 mod flushes;
 mod leaves;
 mod memory;
+mod purges;
 mod reads;
 mod recovery;
 mod replicas;

@@ -1,0 +1,191 @@
+//! A purge removes the deleted rows and no others, whatever is listed, read or cut off meanwhile (R31).
+
+use futures::future::select;
+use meridian_proto::row_hash::row_hashes;
+use meridian_proto::rows::decode_rows;
+
+use super::*;
+use crate::pace::executor::{simulate, sleep};
+use crate::replica::planted::{Bug, plant};
+
+const HISTORY: Duration = Duration::from_secs(600);
+
+/// Deletes the rows with these values, as seen at the snapshot, and adds equal ones.
+fn reload(sequence: u64, snapshot: u64, values: impl IntoIterator<Item = i64> + Clone) -> Write {
+    let batch = decode_rows(&rows(values.clone()), &schema().arrow()).unwrap();
+    let columns = schema().columns.into_iter().map(|column| column.id).zip(batch.columns());
+    let mut hashes = row_hashes(columns, batch.num_rows()).unwrap();
+    hashes.sort_unstable();
+    let deleted = Some(Arc::new(DeletedRows { time: None, hashes: Some(hashes) }));
+    Write { deleted, snapshot: Ts(snapshot), ..write(sequence, values) }
+}
+
+/// Leaves the values 0 to 9 right after a purge. A listed deletion of 5 to 9 has a snapshot below the horizon.
+async fn purged_past_a_listed_deletion(seed: u64) -> (SimulatedDisk, Shard<SimulatedDisk>) {
+    let (disk, shard) = open_simulated(seed).await;
+    shard.write(write(1, 0..10)).await.unwrap();
+    shard.write(reload(2, 20, 0..5)).await.unwrap();
+    sleep(Duration::from_secs(2)).await;
+    shard.write(reload(3, 20, 5..10)).await.unwrap();
+    sleep(HISTORY).await;
+    assert_eq!(shard.chunk_sizes(CHUNK).unwrap().rows, 15, "the first deletion is purged");
+    (disk, shard)
+}
+
+#[test]
+fn a_deletion_behind_the_mark_spares_the_rows_that_replaced_its_own() {
+    simulate(1, async {
+        let (_, shard) = purged_past_a_listed_deletion(1).await;
+        assert_eq!(values_at(&shard, 99).await, up_to(10));
+        sleep(2 * HISTORY).await;
+        assert_eq!((values_at(&shard, 99).await, shard.chunk_sizes(CHUNK).unwrap().rows), (up_to(10), 10));
+    });
+}
+
+#[test]
+fn readers_see_the_same_rows_at_every_instant_of_a_purge() {
+    for seed in 0..20 {
+        simulate(seed, async {
+            let (disk, shard) = open_simulated(seed).await;
+            shard.write(write(1, 0..10)).await.unwrap();
+            shard.write(reload(2, 20, 0..5)).await.unwrap();
+            disk.slow_down(2);
+            let reader = async {
+                loop {
+                    assert_eq!(values_at(&shard, 99).await, up_to(10), "seed {seed}");
+                    sleep(Duration::from_millis(5)).await;
+                }
+            };
+            select(shard.purge(CHUNK).boxed_local(), reader.boxed_local()).await;
+            assert_eq!(values_at(&shard, 99).await, up_to(10), "seed {seed}");
+        });
+    }
+}
+
+#[test]
+fn a_power_cut_at_any_step_of_a_purge_loses_nothing() {
+    let is_finished = |cut: &u64| {
+        simulate(*cut, async {
+            let (disk, shard) = open_simulated(*cut).await;
+            shard.write(write(1, 0..10)).await.unwrap();
+            shard.flush().await.unwrap();
+            shard.write(reload(2, 20, 0..5)).await.unwrap();
+            shard.write(reload(3, 30, 3..8)).await.unwrap();
+            disk.cut_power(*cut);
+            select(shard.purge(CHUNK).boxed_local(), disk.power_lost().boxed_local()).await;
+            let is_finished = disk.power_lost().now_or_never().is_none();
+            drop(shard);
+            let (shard, _) = open(&disk.crash(), options(&simulated())).await.unwrap();
+            assert_eq!(values_at(&shard, 99).await, up_to(10), "cut {cut}");
+            shard.purge(CHUNK).await.unwrap();
+            assert_eq!((values_at(&shard, 99).await, shard.chunk_sizes(CHUNK).unwrap().rows), (up_to(10), 10));
+            is_finished
+        })
+    };
+    assert!((1..500).find(is_finished).is_some_and(|steps| steps > 20));
+}
+
+#[test]
+fn history_counts_from_the_commit_of_a_deletion() {
+    simulate(1, async {
+        let (_, shard) = open_simulated(1).await;
+        shard.write(write(1, 0..10)).await.unwrap();
+        let deleted = reload(2, 20, 5..10).deleted;
+        shard.write(Write { deleted, snapshot: Ts(20), ..stage(2, 0, CHUNK, []) }).await.unwrap();
+        sleep(2 * HISTORY).await;
+        assert_eq!(values_at(&shard, 30).await, up_to(10));
+        shard.decide(decide(2, true, 1)).await.unwrap();
+        sleep(HISTORY - Duration::from_secs(1)).await;
+        assert_eq!(values_at(&shard, 30).await, up_to(10));
+        sleep(Duration::from_secs(5)).await;
+        assert!(matches!(shard.begin_read(CHUNK, EPOCH, Ts(30)).await, Err(Refusal::Snapshot { .. })));
+    });
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn rows_that_an_older_release_has_hidden_come_back_at_the_start() {
+    simulate(1, async {
+        plant(Some(Bug::CommitsErased));
+        let (mut disk, shard) = purged_past_a_listed_deletion(1).await;
+        assert_eq!(values_at(&shard, 99).await, up_to(5));
+        drop(shard);
+        plant(None);
+        for start in 0..3 {
+            disk = disk.crash();
+            let (shard, _) = open(&disk, options(&simulated())).await.unwrap();
+            assert_eq!(values_at(&shard, 99).await, up_to(10), "start {start}");
+            if start == 1 {
+                shard.purge(CHUNK).await.unwrap();
+            }
+        }
+    });
+}
+
+#[test]
+fn a_segment_whose_sort_column_was_dropped_is_purged() {
+    simulate(1, async {
+        let (_, shard) = open_simulated(1).await;
+        shard.write(write(1, 0..10)).await.unwrap();
+        shard.flush().await.unwrap();
+        let mut narrow = spec(CHUNK, EPOCH, 10);
+        narrow.schema.version = SchemaVersion(2);
+        narrow.schema.columns[1].id = ColumnId(4);
+        narrow.sort.segment_by.clear();
+        shard.open_chunk(narrow).await.unwrap();
+        let deletion = super::deletions::delete(2, 20, (5000, 9000));
+        shard.write(Write { schema_version: SchemaVersion(2), ..deletion }).await.unwrap();
+        shard.purge(CHUNK).await.unwrap();
+        assert_eq!((values_at(&shard, 99).await, shard.chunk_sizes(CHUNK).unwrap().rows), (up_to(5), 5));
+    });
+}
+
+#[test]
+fn a_deletion_under_a_new_schema_holds_during_a_rewrite_that_began_before() {
+    for seed in 0..30 {
+        simulate(seed, async {
+            let (disk, shard) = open_simulated(seed).await;
+            for piece in 0..4 {
+                let first = i64::from(piece) * 5;
+                shard.write(stage(1, piece, CHUNK, first..first + 5)).await.unwrap();
+                shard.flush().await.unwrap();
+            }
+            shard.decide(decide(1, true, 4)).await.unwrap();
+            shard.flush().await.unwrap();
+            disk.slow_down(3);
+            let change = async {
+                sleep(Duration::from_millis(seed * 8)).await;
+                let mut narrow = spec(CHUNK, EPOCH, 10);
+                narrow.schema.version = SchemaVersion(2);
+                narrow.schema.columns[0].id = ColumnId(4);
+                narrow.sort.time = None;
+                shard.open_chunk(narrow).await.unwrap();
+                let batch = decode_rows(&rows([19]), &schema().arrow()).unwrap();
+                let hashes = row_hashes([ColumnId(2), ColumnId(3)].into_iter().zip(&batch.columns()[1..]), 1).ok();
+                let deleted = Some(Arc::new(DeletedRows { time: None, hashes }));
+                let schema_version = SchemaVersion(2);
+                shard.write(Write { deleted, schema_version, snapshot: Ts(20), ..write(2, []) }).await.unwrap();
+                for _ in 0..50 {
+                    sleep(Duration::from_millis(40)).await;
+                    assert_eq!(values_at(&shard, 99).await, up_to(19), "seed {seed}");
+                }
+            };
+            drop(futures::join!(shard.compress(CHUNK, EPOCH, CompressionOrder::default()), change));
+        });
+    }
+}
+
+#[test]
+fn deletions_are_refused_while_the_listed_ones_fill_their_memory() {
+    simulate(1, async {
+        let limited = ShardOptions { deletion_bytes_max: 3000, ..options(&simulated()) };
+        let (shard, _) = open(&SimulatedDisk::new(1), limited).await.unwrap();
+        shard.write(write(1, 0..200)).await.unwrap();
+        shard.write(reload(2, 20, 0..100)).await.unwrap();
+        assert_eq!(shard.write(reload(3, 30, 100..200)).await.unwrap_err().sqlstate(), "53200");
+        sleep(2 * HISTORY).await;
+        shard.write(reload(4, 40, 100..200)).await.unwrap();
+        assert_eq!(values_at(&shard, 99).await, up_to(200));
+        shard.close().await;
+    });
+}
