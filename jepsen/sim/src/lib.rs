@@ -4,10 +4,13 @@
 //!
 //! `engine` simulates a whole shard with its real log, flushes, compaction and compression. Its disk tears, loses and
 //! misdirects writes, lets bits rot, and crashes at any operation. `ledger` is its clients' knowledge of their rows.
+//!
+//! `model` runs two whole shards as replicas, with updates, deletions and purges, beside a model that counts rows.
 
 pub mod cluster;
 pub mod ledger;
 pub mod seeds;
 
 pub mod engine;
+pub mod model;
 pub mod steps;

@@ -1,0 +1,93 @@
+//! The table of the model test. Its last column is dropped and replaced now and then.
+
+use std::sync::Arc;
+
+use arrow::array::{ArrayRef, AsArray, Int64Array, RecordBatch, StringArray};
+use arrow::datatypes::Int64Type;
+use meridian_engine::{DeletedRows, SortKey};
+use meridian_proto::row_hash::row_hashes;
+use meridian_proto::schema::{Column, TableSchema};
+use meridian_proto::{ColumnId, SchemaVersion, SqlType};
+
+const TIME: ColumnId = ColumnId(1);
+const DEVICE: ColumnId = ColumnId(2);
+
+/// Number of the table's definition, from 1. Each one has another last column.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Definition(pub u16);
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Row {
+    pub time: i64,
+    pub device: u8,
+    pub value: i64,
+    /// The last column, with the definition that has it.
+    pub extra: Option<(Definition, i64)>,
+}
+
+impl Row {
+    /// The row as a reader of this definition sees it.
+    pub fn under(self, definition: Definition) -> Self {
+        Self { extra: self.extra.filter(|(of, _)| *of == definition), ..self }
+    }
+}
+
+impl Definition {
+    pub fn schema(self) -> TableSchema {
+        let column =
+            |id, name: String, sql_type| Column { id, name, sql_type, not_null: false, default: None, modifier: None };
+        let columns = vec![
+            column(TIME, "time".to_owned(), SqlType::Int8),
+            column(DEVICE, "device".to_owned(), SqlType::Text),
+            column(ColumnId(3), "value".to_owned(), SqlType::Int8),
+            column(self.extra(), self.0.to_string(), SqlType::Int8),
+        ];
+        TableSchema { version: SchemaVersion(self.0.into()), columns }
+    }
+
+    /// Every other definition sorts by the column that the next one drops.
+    pub fn sort(self) -> SortKey {
+        SortKey { segment_by: vec![if self.0.is_multiple_of(2) { self.extra() } else { DEVICE }], time: Some(TIME) }
+    }
+
+    /// The definition whose last column has this name.
+    pub fn named(name: &str) -> Self {
+        Self(name.parse().expect("the last column is named by its definition"))
+    }
+
+    pub fn batch(self, rows: &[Row]) -> RecordBatch {
+        let columns: Vec<ArrayRef> = vec![
+            Arc::new(rows.iter().map(|row| row.time).collect::<Int64Array>()),
+            Arc::new(rows.iter().map(|row| Some(row.device.to_string())).collect::<StringArray>()),
+            Arc::new(rows.iter().map(|row| row.value).collect::<Int64Array>()),
+            Arc::new(rows.iter().map(|row| row.extra.map(|(_, extra)| extra)).collect::<Int64Array>()),
+        ];
+        RecordBatch::try_new(self.schema().arrow(), columns).expect("the columns are those of the schema")
+    }
+
+    pub fn rows(self, batch: &RecordBatch) -> Vec<Row> {
+        let numbers = |column: usize| batch.column(column).as_primitive::<Int64Type>();
+        let row = |(at, extra): (usize, Option<i64>)| Row {
+            time: numbers(0).value(at),
+            device: batch.column(1).as_string::<i32>().value(at).parse().expect("a device is a number"),
+            value: numbers(2).value(at),
+            extra: extra.map(|extra| (self, extra)),
+        };
+        numbers(3).iter().enumerate().map(row).collect()
+    }
+
+    /// The deletion of these rows, as a data node names them (R19).
+    pub fn deletion(self, rows: &[Row]) -> DeletedRows {
+        let (schema, batch) = (self.schema(), self.batch(rows));
+        let columns = schema.columns.iter().map(|column| column.id).zip(batch.columns());
+        let mut hashes = row_hashes(columns, rows.len()).expect("these types have hashes");
+        hashes.sort_unstable();
+        hashes.dedup();
+        let times = || rows.iter().map(|row| row.time);
+        DeletedRows { time: times().min().zip(times().max()), hashes: Some(hashes) }
+    }
+
+    fn extra(self) -> ColumnId {
+        ColumnId(3 + self.0)
+    }
+}

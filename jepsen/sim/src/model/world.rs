@@ -1,0 +1,145 @@
+//! The state of a model run that outlives crashes: the oracle, the catalog, the open transactions and the model.
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::{Duration, Instant};
+
+use meridian_engine::pace::executor;
+use meridian_engine::{ChunkSpec, Shard, SimulatedDisk};
+use meridian_proto::replicas::ReplicaSet;
+use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, TableId, TransactionId, Ts};
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+
+use super::counts::{Change, Model};
+use super::table::Definition;
+
+pub const CHUNK: ChunkId = ChunkId(7);
+/// The holder of the transactions that the chunk does not decide itself. The world plays its part.
+pub const ELSEWHERE: ChunkId = ChunkId(8);
+pub const NODES: [NodeId; 2] = [NodeId(0), NodeId(1)];
+/// The shortest history of a replica. Each one has its own, so that they purge at different points of the log.
+pub const HISTORY_MIN: Duration = Duration::from_secs(1);
+
+pub type Replica = Shard<SimulatedDisk>;
+
+/// The kinds of work that a run counts, to show that it did them.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Activity {
+    Commit,
+    Conflict,
+    RollbackToSavepoint,
+    Read,
+    /// A read was refused because a purge had ended its snapshot.
+    EndedSnapshot,
+    Compression,
+    DroppedColumn,
+    Copy,
+    PowerCut,
+}
+
+pub type Counts = BTreeMap<Activity, u64>;
+
+/// A snapshot, and when it was taken.
+#[derive(Clone, Copy)]
+pub struct Snapshot {
+    pub ts: Ts,
+    pub taken: Instant,
+}
+
+/// A transaction whose end the model does not know yet.
+pub struct Open {
+    pub holder: ChunkId,
+    pub changes: Vec<Change>,
+}
+
+pub struct World {
+    random: RefCell<ChaCha8Rng>,
+    oracle: Cell<u64>,
+    pub replicas: RefCell<ReplicaSet>,
+    pub definition: Cell<Definition>,
+    /// Whether the table is claimed for a change of its columns, which keeps new writers out (R18).
+    pub is_claimed: Cell<bool>,
+    /// Whether purges are also asked for, as by a dropped column. Otherwise no snapshot may end before its history.
+    pub forces_purges: bool,
+    /// Number of distinct times, devices and values.
+    pub distinct: u64,
+    pub open: RefCell<BTreeMap<TransactionId, Open>>,
+    /// The decisions of [`ELSEWHERE`]; `None`: aborted.
+    pub decided_elsewhere: RefCell<BTreeMap<TransactionId, Option<Ts>>>,
+    pub model: RefCell<Model>,
+    pub counts: RefCell<Counts>,
+}
+
+impl World {
+    pub fn new(seed: u64) -> Rc<Self> {
+        let mut random = ChaCha8Rng::seed_from_u64(seed);
+        let alone = ReplicaSet::alone(NODES[0], Epoch(0));
+        Rc::new(Self {
+            oracle: Cell::new(10),
+            replicas: RefCell::new(ReplicaSet { in_sync: NODES.into(), wanted: NODES.into(), ..alone }),
+            definition: Cell::new(Definition(1)),
+            is_claimed: Cell::new(false),
+            forces_purges: random.random_bool(0.6),
+            distinct: random.random_range(2..=4),
+            open: RefCell::default(),
+            decided_elsewhere: RefCell::default(),
+            model: RefCell::default(),
+            counts: RefCell::default(),
+            random: RefCell::new(random),
+        })
+    }
+
+    /// The chunk as the catalog has it now.
+    pub fn spec(&self) -> ChunkSpec {
+        let (definition, replicas) = (self.definition.get(), self.replicas.borrow().clone());
+        let (schema, sort) = (definition.schema(), definition.sort());
+        ChunkSpec { chunk: CHUNK, table: TableId(16_400), replicas, schema, sort, max_read: self.timestamp() }
+    }
+
+    pub fn epoch(&self) -> Epoch {
+        self.replicas.borrow().epoch
+    }
+
+    pub fn timestamp(&self) -> Ts {
+        self.oracle.set(self.oracle.get() + 1);
+        Ts(self.oracle.get())
+    }
+
+    pub fn snapshot(&self) -> Snapshot {
+        Snapshot { ts: self.timestamp(), taken: executor::now() }
+    }
+
+    /// Tells the model how a transaction has ended.
+    pub fn end(&self, transaction: TransactionId, commit: Option<Ts>) {
+        let ended = self.open.borrow_mut().remove(&transaction);
+        if let Some((open, commit)) = ended.zip(commit) {
+            self.model.borrow_mut().commit(commit, open.changes);
+            self.count(Activity::Commit);
+        }
+    }
+
+    pub fn count(&self, activity: Activity) {
+        *self.counts.borrow_mut().entry(activity).or_default() += 1;
+    }
+
+    pub fn random(&self, below: u64) -> u64 {
+        self.random.borrow_mut().random_range(0..below)
+    }
+
+    pub fn one_in(&self, count: u64) -> bool {
+        self.random(count) == 0
+    }
+
+    /// Waits for no time, a moment, or longer than a history.
+    pub async fn dawdle(&self) {
+        let longest_ms = [1, 1, 20, 300, 3000][self.random(5) as usize];
+        executor::sleep(Duration::from_millis(self.random(longest_ms))).await;
+    }
+}
+
+/// The broken promise of a refusal that nothing explains.
+pub fn refused(refusal: Refusal) -> String {
+    format!("refused: {refusal}")
+}

@@ -1,0 +1,44 @@
+//! The real engine agrees with a model of its rows under many seeds, and the purge's planted faults are caught.
+//!
+//! To run more seeds without a time limit: `MERIDIAN_SIM_SEEDS=1000000 cargo test --profile ci -p jepsen-sim --test
+//! model agree -- --nocapture`.
+
+use jepsen_sim::model::{Activity, Counts, run};
+use jepsen_sim::seeds::{Seeds, again};
+use meridian_engine::replica::planted::Bug;
+
+const SEEDS_MOST: u64 = 400;
+
+#[test]
+fn all_reads_and_each_replica_agree_with_the_model() {
+    let ran = Seeds::asked(SEEDS_MOST).run(|seed| run(seed, None));
+    let runs = ran.unwrap_or_else(|(seed, what)| panic!("{what}\nagain: {}", again("agree", seed, None::<Bug>)));
+    let mut all = Counts::new();
+    runs.iter().flatten().for_each(|(activity, count)| *all.entry(*activity).or_default() += count);
+    println!("{} seeds: {all:?}", runs.len());
+    if runs.len() >= 100 {
+        use Activity::*;
+        let ends = [Commit, Conflict, RollbackToSavepoint, Read, EndedSnapshot];
+        for activity in ends.into_iter().chain([Compression, DroppedColumn, Copy, PowerCut]) {
+            assert!(all.contains_key(&activity), "no {activity:?} in {all:?}");
+        }
+    }
+}
+
+#[test]
+fn the_same_seed_of_the_model_runs_the_same() {
+    for seed in 0..5 {
+        assert_eq!(run(seed, None), run(seed, None));
+    }
+}
+
+#[test]
+#[cfg(debug_assertions)]
+fn a_purge_that_erases_commit_timestamps_loses_rows_of_the_model() {
+    for bug in [Bug::CommitsErased, Bug::CommitsErasedDuringPurge] {
+        let runs = (0..40).map(|seed| run(seed, Some(bug)));
+        let caught = runs.filter_map(Result::err).filter(|what| what.contains("has lost")).count();
+        println!("{bug:?}: {caught} of 40 seeds lose rows");
+        assert!(caught > 0, "{bug:?} is not caught");
+    }
+}
