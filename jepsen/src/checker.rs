@@ -5,6 +5,8 @@ mod set;
 mod append;
 mod register;
 mod bank;
+mod cycles;
+mod lists;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +19,7 @@ pub fn check(operations: &[Operation]) -> Violations {
     append::check(operations, &mut violations);
     register::check(operations, &mut violations);
     bank::check(operations, &mut violations);
+    lists::check(operations, &mut violations);
     for operation in operations {
         if let Some(error) = operation.error().filter(|error| error.starts_with("XX")) {
             violations.add(Anomaly::InternalError, error.to_owned(), operation);

@@ -71,6 +71,22 @@ pub enum Call {
         source: String,
         target: String,
     },
+    /// A transaction at REPEATABLE READ. Returns (key, elements...) for each of its reads.
+    Transact {
+        steps: Vec<Step>,
+        /// The time at which the first step was answered, by which the snapshot was taken.
+        first_answer_us: Option<u64>,
+        commit_sent_us: Option<u64>,
+    },
+    /// Returns (key, elements...) for each list that has elements.
+    ReadLists,
+}
+
+/// A statement on the list with a key.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+pub enum Step {
+    Append { key: i64, element: i64 },
+    Read { key: i64 },
 }
 
 pub type Rows = Vec<Vec<i64>>;
@@ -140,11 +156,15 @@ impl Call {
             Self::Write { .. } | Self::Read { .. } => Workload::Register,
             Self::Transfer { .. } | Self::ReadBalances | Self::Audit => Workload::Bank,
             Self::Move { .. } => Workload::Moves,
+            Self::Transact { .. } | Self::ReadLists => Workload::Lists,
         }
     }
 
     pub fn is_write(&self) -> bool {
-        matches!(self, Self::Append { .. } | Self::Write { .. } | Self::Transfer { .. } | Self::Move { .. })
+        match self {
+            Self::Transact { steps, .. } => steps.iter().any(|step| matches!(step, Step::Append { .. })),
+            _ => matches!(self, Self::Append { .. } | Self::Write { .. } | Self::Transfer { .. } | Self::Move { .. }),
+        }
     }
 }
 

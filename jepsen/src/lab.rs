@@ -1,9 +1,14 @@
 //! A cluster of real processes, with the means to break it. Processes and data end with the lab; the logs stay.
 
 mod system;
+mod link;
+mod relay;
 mod bridge;
 mod proxy;
 mod sql;
+mod clock;
+#[cfg(test)]
+mod tests;
 
 use std::fs::{self, File};
 use std::net::SocketAddr;
@@ -19,6 +24,8 @@ use tokio::time::{Instant, sleep, timeout, timeout_at};
 use crate::settings::{Nemesis, Settings};
 use crate::{Error, describe};
 pub use bridge::Bridge;
+use clock::Clocks;
+pub use link::{Link, Slowness};
 use proxy::Proxies;
 pub use sql::Session;
 pub use system::Isolation;
@@ -43,8 +50,10 @@ pub struct Lab {
     /// Access nodes come first. A node's index never changes.
     nodes: Vec<Node>,
     network: Network,
-    /// Pairs of sender and receiver.
-    cut: Vec<(usize, usize)>,
+    /// Sender and receiver of each link that is cut or slow.
+    broken: Vec<(usize, usize)>,
+    /// Set if nodes get clocks that can jump.
+    clocks: Option<Clocks>,
     /// Set if data nodes get disks that can be filled.
     mounts: Option<Isolation>,
     settings: Settings,
@@ -76,16 +85,18 @@ impl Lab {
         binary: &Path,
         logs: &Path,
     ) -> Result<Self, Error> {
+        let folder = TempDir::with_prefix("meridian-jepsen-")?;
         let mut lab = Self {
             stopped: Vec::new(),
             nodes: Vec::new(),
             network: bridge.map_or_else(|| Network::Proxies(Proxies::default()), Network::Bridge),
-            cut: Vec::new(),
+            broken: Vec::new(),
+            clocks: settings.nemeses.contains(&Nemesis::Clock).then(|| Clocks::new(folder.path())).transpose()?,
             mounts: isolation.filter(|_| settings.nemeses.contains(&Nemesis::FullDisk)),
             settings: settings.clone(),
             binary: binary.to_owned(),
             logs: logs.to_owned(),
-            folder: TempDir::with_prefix("meridian-jepsen-")?,
+            folder,
         };
         let rules = format!("host all all {} trust\nhost all all 127.0.0.0/8 trust\n", bridge::SUBNET);
         fs::write(lab.folder.path().join("rules"), rules)?;
@@ -176,19 +187,30 @@ impl Lab {
         Ok(self.nodes[node].disk.as_ref().ok_or("the node has no disk of its own")?.fill()?)
     }
 
-    /// Drops all traffic from the senders to the receivers. Clients still reach every access node.
-    pub fn cut(&mut self, senders: &[usize], receivers: &[usize]) -> Result<(), Error> {
-        for link in senders.iter().flat_map(|sender| receivers.iter().map(|receiver| (*sender, *receiver))) {
-            self.cut.push(link);
-            self.set_link(link, true)?;
+    /// Sets a node's wall clock off the right time. An access node must show the new time.
+    pub async fn set_clock(&self, node: usize, offset_seconds: i64) -> Result<(), Error> {
+        self.clocks.as_ref().ok_or("the node has no clock of its own")?.set(node, offset_seconds)?;
+        let Some(gateway) = self.gateways().get(node).copied() else { return Ok(()) };
+        eventually("the clock to jump", async || {
+            clock::check_offset(&Session::open(gateway).await?, offset_seconds).await
+        })
+        .await
+    }
+
+    /// Cuts or slows all traffic from the senders to the receivers. Clients still reach every access node.
+    pub fn break_links(&mut self, senders: &[usize], receivers: &[usize], link: Link) -> Result<(), Error> {
+        for pair in senders.iter().flat_map(|sender| receivers.iter().map(|receiver| (*sender, *receiver))) {
+            self.broken.push(pair);
+            self.set_link(pair, link)?;
         }
         Ok(())
     }
 
-    /// Ends every fault: connects all links, frees the disks, and resumes or restarts the processes.
+    /// Ends every fault: mends all links and clocks, frees the disks, and resumes or restarts the processes.
     pub fn heal(&mut self) -> Result<(), Error> {
         self.stopped.clear();
-        std::mem::take(&mut self.cut).into_iter().try_for_each(|link| self.set_link(link, false))?;
+        std::mem::take(&mut self.broken).into_iter().try_for_each(|pair| self.set_link(pair, Link::Whole))?;
+        self.clocks.iter().try_for_each(Clocks::reset)?;
         for node in self.members() {
             self.nodes[node].disk.iter().try_for_each(Disk::free)?;
             match &mut self.nodes[node].child {
@@ -277,11 +299,13 @@ impl Lab {
         command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
         command.arg(format!("--shards={SHARDS}"));
         command.args(NODE_FLAGS.split(' ')).args(self.settings.set.iter().map(|pair| format!("--set={pair}")));
+        self.clocks.iter().try_for_each(|clocks| clocks.prepare(index, &mut command))?;
         let log = File::options().create(true).append(true).open(self.log_path(index))?;
         let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
         if let Network::Proxies(proxies) = &self.network {
             proxies.set_process_id(index, child.id());
         }
+        self.clocks.iter_mut().for_each(|clocks| clocks.set_process_id(index, child.id()));
         self.nodes[index].child = Some(Child(child));
         Ok(())
     }
@@ -292,10 +316,10 @@ impl Lab {
         }
     }
 
-    fn set_link(&self, (sender, receiver): (usize, usize), is_cut: bool) -> Result<(), Error> {
-        match &self.network {
-            Network::Bridge(bridge) => bridge.set_link(sender, receiver, is_cut)?,
-            Network::Proxies(proxies) => proxies.set_link(sender, receiver, is_cut),
+    fn set_link(&mut self, (sender, receiver): (usize, usize), link: Link) -> Result<(), Error> {
+        match &mut self.network {
+            Network::Bridge(bridge) => bridge.set_link(sender, receiver, link)?,
+            Network::Proxies(proxies) => proxies.set_link(sender, receiver, link),
         }
         Ok(())
     }

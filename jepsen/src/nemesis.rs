@@ -9,7 +9,7 @@ use rand_chacha::ChaCha8Rng;
 use tokio::time::sleep;
 
 use crate::history::{Fault, seconds};
-use crate::lab::{ACCESS_NODES, Lab, SHARDS};
+use crate::lab::{ACCESS_NODES, Lab, Link, SHARDS, Slowness};
 use crate::settings::{Nemesis, Settings, names};
 use crate::workload::Clients;
 use crate::{Error, describe};
@@ -21,6 +21,14 @@ const CALM_MS: Range<u64> = 200..1000;
 /// The share of faults that are brief, after the first round.
 const BRIEF_SHARE: f64 = 0.3;
 const FLAPS: usize = 3;
+/// A clock is off by 2 s to 12 days, and each power of two is as likely as any other.
+const CLOCK_OFFSET_POWERS: Range<f64> = 1.0..20.0;
+/// The delay of a slow link in each direction, and the most jitter on top. A round trip may come near an election's
+/// timeout of one second.
+const DELAY_MS: Range<u64> = 50..250;
+const JITTER_MS: Range<u64> = 0..200;
+/// The rate of a slow link. At the lower end, the workloads at their default rate fill it.
+const BYTES_PER_SECOND: Range<u32> = 50_000..500_000;
 
 /// Runs rounds in which each nemesis has one turn. The first round is always completed.
 pub async fn run(settings: &Settings, lab: &mut Lab, clients: &Clients, faults: &mut Vec<Fault>) -> Result<(), Error> {
@@ -78,7 +86,14 @@ impl Striker<'_> {
             Nemesis::Peers => vec![if self.random.random() { leader } else { data[0] }],
             Nemesis::KillTwo => vec![data[0], data[1]],
             Nemesis::KillAll => self.lab.members(),
-            Nemesis::Pause | Nemesis::Partition | Nemesis::OneWay | Nemesis::Flap => {
+            // An access node shows its time and its delay to clients, so even the shortest run strikes one.
+            Nemesis::Clock | Nemesis::SlowLink if self.is_first_round => vec![leader, data[0]],
+            Nemesis::Clock => match self.random.random_range(0..3) {
+                0 => vec![leader],
+                1 => vec![data[0]],
+                _ => vec![leader, (leader + 1) % ACCESS_NODES, data[0], data[1]],
+            },
+            Nemesis::Pause | Nemesis::Partition | Nemesis::OneWay | Nemesis::Flap | Nemesis::SlowLink => {
                 match self.random.random_range(0..4) {
                     0 => vec![leader],
                     // An old leader and an old primary can together try to answer from their old state.
@@ -98,9 +113,11 @@ impl Striker<'_> {
             Nemesis::Kill | Nemesis::KillLeader => self.lab.kill(victims),
             Nemesis::Pause => self.lab.pause(victims),
             Nemesis::Hang => self.lab.hang(victims[0], self.random.random_range(0..SHARDS))?,
-            Nemesis::Partition | Nemesis::Peers => self.separate(victims, &others)?,
-            Nemesis::OneWay if self.random.random() => self.lab.cut(victims, &others)?,
-            Nemesis::OneWay => self.lab.cut(&others, victims)?,
+            Nemesis::Partition | Nemesis::Peers => self.separate(victims, &others, Link::Cut)?,
+            Nemesis::OneWay if self.random.random() => self.lab.break_links(victims, &others, Link::Cut)?,
+            Nemesis::OneWay => self.lab.break_links(&others, victims, Link::Cut)?,
+            Nemesis::SlowLink => self.slow_down(victims, &others)?,
+            Nemesis::Clock => self.jump(victims).await?,
             Nemesis::Wipe => self.lab.wipe(victims[0])?,
             Nemesis::FullDisk => self.lab.fill_disk(victims[0])?,
             Nemesis::KillTwo => return self.kill_in_turn(victims.chunks(1)).await,
@@ -131,7 +148,7 @@ impl Striker<'_> {
 
     async fn flap(&mut self, victims: &[usize], others: &[usize]) -> Result<(), Error> {
         for _ in 0..FLAPS {
-            self.separate(victims, others)?;
+            self.separate(victims, others, Link::Cut)?;
             self.wait(BRIEF_MS).await;
             self.lab.heal()?;
             self.wait(CALM_MS).await;
@@ -153,9 +170,35 @@ impl Striker<'_> {
         self.lab.remove(old).await
     }
 
-    fn separate(&mut self, some: &[usize], others: &[usize]) -> Result<(), Error> {
-        self.lab.cut(some, others)?;
-        self.lab.cut(others, some)
+    /// Sets each victim's clock ahead or behind, and soon to the other side of the right time.
+    async fn jump(&mut self, victims: &[usize]) -> Result<(), Error> {
+        let signs: Vec<i64> = victims.iter().map(|_| if self.random.random() { 1 } else { -1 }).collect();
+        for side in [1, -1] {
+            for (node, sign) in victims.iter().zip(&signs) {
+                let offset_seconds = side * sign * self.random.random_range(CLOCK_OFFSET_POWERS).exp2() as i64;
+                println!(
+                    "{:6.1} s    {} by {offset_seconds:+} s",
+                    seconds(self.clients.now_us()),
+                    self.lab.name(*node)
+                );
+                self.lab.set_clock(*node, offset_seconds).await?;
+            }
+            self.wait(CALM_MS).await;
+        }
+        Ok(())
+    }
+
+    fn slow_down(&mut self, victims: &[usize], others: &[usize]) -> Result<(), Error> {
+        let [delay, jitter] = [DELAY_MS, JITTER_MS].map(|range| Duration::from_millis(self.random.random_range(range)));
+        let bytes_per_second = self.random.random_range(BYTES_PER_SECOND);
+        let figures = format!("by {delay:?} and up to {jitter:?} more, to {bytes_per_second} bytes a second");
+        println!("{:6.1} s    {figures}", seconds(self.clients.now_us()));
+        self.separate(victims, others, Link::Slow(Slowness { delay, jitter, bytes_per_second }))
+    }
+
+    fn separate(&mut self, some: &[usize], others: &[usize], link: Link) -> Result<(), Error> {
+        self.lab.break_links(some, others, link)?;
+        self.lab.break_links(others, some, link)
     }
 
     async fn wait(&mut self, range_ms: Range<u64>) {

@@ -41,6 +41,8 @@ pub enum Workload {
     Bank,
     /// Appends, while their chunks are moved
     Moves,
+    /// Transactions that append to lists and read them, checked for cycles
+    Lists,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -71,6 +73,10 @@ pub enum Nemesis {
     FullDisk,
     /// Add a data node and drain another, while one is killed
     AddDrain,
+    /// Let the wall clocks of some nodes jump forward and back, by seconds to days
+    Clock,
+    /// Give the links of a data node, the leader, or both a delay, jitter and a low rate
+    SlowLink,
 }
 
 impl Settings {
@@ -78,7 +84,7 @@ impl Settings {
     pub fn writing(&self) -> Vec<Workload> {
         let has = |workload: &Workload| self.workloads.contains(workload);
         let runs = |workload: &Workload| has(workload) || (*workload == Workload::Append && has(&Workload::Moves));
-        [Workload::Append, Workload::Register, Workload::Bank].into_iter().filter(runs).collect()
+        [Workload::Append, Workload::Register, Workload::Bank, Workload::Lists].into_iter().filter(runs).collect()
     }
 
     /// The command that repeats the run.

@@ -1,8 +1,10 @@
 //! The clients of a run. Each stays with one access node, makes one call at a time, and never repeats a write.
 
+mod lists;
 mod statements;
 
 use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -44,7 +46,7 @@ pub struct Clients {
     started: Instant,
     operations: RefCell<Vec<Operation>>,
     /// The last id of each workload.
-    ids: [Cell<i64>; 4],
+    ids: RefCell<BTreeMap<usize, i64>>,
     is_stopped: Cell<bool>,
 }
 
@@ -97,7 +99,7 @@ impl Clients {
     /// Reads everything through every access node. These reads decide whether writes were lost.
     pub async fn read_all(&self) -> Result<(), Error> {
         let registers = (0..REGISTERS).map(|key| Call::Read { key });
-        let calls = registers.chain([Call::ReadAppends { from: 0 }, Call::Audit]);
+        let calls = registers.chain([Call::ReadAppends { from: 0 }, Call::Audit, Call::ReadLists]);
         for call in calls.filter(|call| self.settings.writing().contains(&call.workload())) {
             for (gateway, address) in self.gateways.iter().enumerate() {
                 let read = async || Ok(self.perform(&Session::open(*address).await?, gateway, call.clone()).await?);
@@ -137,8 +139,7 @@ impl Clients {
     }
 
     async fn pick(&self, workload: Workload, writes: bool, session: &Session, random: &mut ChaCha8Rng) -> Option<Call> {
-        let id = self.ids[workload as usize].get() + i64::from(writes);
-        self.ids[workload as usize].set(id);
+        let id = self.take_id(workload, writes);
         Some(match workload {
             Workload::Append if writes => {
                 Call::Append { id, rows: if random.random_bool(0.25) { 1 } else { APPEND_ROWS } }
@@ -155,12 +156,21 @@ impl Clients {
             Workload::Bank if random.random_bool(FULL_READS) => Call::Audit,
             Workload::Bank => Call::ReadBalances,
             Workload::Moves => pick_move(session, random).await?,
+            Workload::Lists => lists::pick(id, writes, random),
         })
     }
 
+    /// A new id for a write, or the last one for a read.
+    fn take_id(&self, workload: Workload, writes: bool) -> i64 {
+        let mut ids = self.ids.borrow_mut();
+        let id = ids.entry(workload as usize).or_default();
+        *id += i64::from(writes);
+        *id
+    }
+
     /// Makes a call and records it.
-    async fn perform(&self, session: &Session, gateway: usize, call: Call) -> Result<(), String> {
-        let mut attempt = Attempt { client: &session.client, may_have_committed: false };
+    async fn perform(&self, session: &Session, gateway: usize, mut call: Call) -> Result<(), String> {
+        let mut attempt = Attempt { client: &session.client, first_answer: None, commit_sent: None };
         let start_us = self.now_us();
         let result = match timeout(CALL_TIMEOUT, attempt.run(&call)).await {
             Ok(result) => result.map_err(|error| match error.as_db_error() {
@@ -172,9 +182,13 @@ impl Clients {
         let error = result.as_ref().err().cloned();
         let outcome = match result {
             Ok(rows) => Outcome::Acknowledged(rows),
-            Err(error) if attempt.may_have_committed && !is_surely_not_applied(&error) => Outcome::Unknown(error),
+            Err(error) if attempt.commit_sent.is_some() && !is_surely_not_applied(&error) => Outcome::Unknown(error),
             Err(error) => Outcome::Failed(error),
         };
+        if let Call::Transact { first_answer_us, commit_sent_us, .. } = &mut call {
+            let time_us = |at: Instant| (at - self.started).as_micros() as u64;
+            (*first_answer_us, *commit_sent_us) = (attempt.first_answer.map(time_us), attempt.commit_sent.map(time_us));
+        }
         self.operations.borrow_mut().push(Operation { gateway, start_us, end_us: self.now_us(), call, outcome });
         error.map_or(Ok(()), Err)
     }

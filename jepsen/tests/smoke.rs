@@ -34,8 +34,11 @@ fn every_workload_keeps_its_promises_under_every_nemesis() {
     assert!(read(&folder, "report.md").contains("0 writes lost, 0 doubled, 0 violations"));
     assert!(read(&folder, "latency.svg").contains(">wipe dn"));
 
-    // The same history is invalid once the last read of each workload has lost a row.
     let mut history: Value = serde_json::from_str(&read(&folder, "history.json")).unwrap();
+    check_slow_link(&history);
+
+    // The same history is invalid once the last read of each workload has lost a write.
+    lose_element(history["operations"].as_array_mut().unwrap());
     for call in ["{\"ReadAppends\"", "{\"Read\"", "\"Audit\""] {
         let mut operations = history["operations"].as_array_mut().unwrap().iter_mut();
         let last = operations.rfind(|operation| operation["call"].to_string().starts_with(call)).unwrap();
@@ -43,10 +46,37 @@ fn every_workload_keeps_its_promises_under_every_nemesis() {
     }
     std::fs::write(folder.join("history.json"), history.to_string()).unwrap();
     let report = jepsen(&folder, "check .", 1);
-    for words in ["INVALID", "3 writes lost", "Lost: append", "Lost: register"] {
+    for words in ["INVALID", "4 writes lost", "Lost: append", "Lost: register", "Lost: element"] {
         assert!(report.contains(words), "`{words}` is missing in:\n{report}");
     }
     std::fs::remove_dir_all(folder.parent().unwrap()).unwrap();
+}
+
+/// Each statement at a slowed access node needs a timestamp, and so a round trip of at least 100 ms.
+fn check_slow_link(history: &Value) {
+    let fault = history["faults"].as_array().unwrap().iter().find(|fault| fault["nemesis"] == "SlowLink").unwrap();
+    let [start_us, healed_us] = ["start_us", "healed_us"].map(|field| fault[field].as_u64().unwrap());
+    let mut slowed = 0;
+    for operation in history["operations"].as_array().unwrap() {
+        let [gateway, from_us, to_us] = ["gateway", "start_us", "end_us"].map(|it| operation[it].as_u64().unwrap());
+        let is_victim = fault["victims"].as_str().unwrap().contains(&format!("an{}", gateway + 1));
+        if is_victim && (start_us..healed_us).contains(&from_us) && operation["outcome"]["Acknowledged"].is_array() {
+            assert!(to_us >= healed_us.min(from_us + 100_000), "{operation} during {fault}");
+            slowed += 1;
+        }
+    }
+    assert!(slowed > 0, "no operation met {fault}");
+}
+
+/// Takes an acknowledged element out of the last read of all lists.
+fn lose_element(operations: &mut [Value]) {
+    let acknowledged = operations.iter().filter(|operation| operation["outcome"]["Acknowledged"].is_array());
+    let mut steps = acknowledged.filter_map(|operation| operation["call"]["Transact"]["steps"].as_array()).flatten();
+    let append = steps.find_map(|step| step.get("Append")).unwrap().clone();
+    let last = operations.iter_mut().rfind(|operation| operation["call"] == "ReadLists").unwrap();
+    let list = last["outcome"]["Acknowledged"].as_array_mut().unwrap().iter_mut().find(|row| row[0] == append["key"]);
+    let list = list.unwrap().as_array_mut().unwrap();
+    list.remove(list.iter().rposition(|element| *element == append["element"]).unwrap());
 }
 
 #[test]

@@ -16,6 +16,22 @@ pub enum Anomaly {
     /// No order of a register's operations agrees with real time.
     NotLinearizable,
     WrongBalance,
+    /// Two reads of a list, of which neither is the beginning of the other.
+    IncompatibleOrder,
+    /// A read contradicts an earlier step of its own transaction.
+    Inconsistent,
+    /// A cycle of writes. This and the other cycles may also have edges of real time.
+    G0,
+    /// A read shows an element of a failed transaction.
+    G1a,
+    /// A read shows a list as it was in the middle of another transaction.
+    G1b,
+    /// A cycle of writes and of reads that saw them.
+    G1c,
+    /// A cycle with one read that missed a write.
+    GSingle,
+    /// A cycle with several reads that missed a write, no two of them in a row.
+    GNonadjacent,
     InternalError,
 }
 

@@ -1,23 +1,27 @@
 //! A network namespace for each node, joined by a bridge in a new namespace of this process.
 //!
 //! A link is cut by giving the sender a wrong hardware address for the receiver. Its packets then vanish without an
-//! answer, in that direction only, and no packet filter is needed.
+//! answer, in that direction only, and no packet filter is needed. A slow link leads through the relay in the same way.
 
 use std::ffi::OsStr;
 use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use super::link::Link;
+use super::relay::{HardwareAddress, Relay};
 use super::system::{Child, Isolation, execute, program, unshare};
 use crate::Error;
 
 pub const SUBNET: &str = "10.77.0.0/16";
 const CLIENTS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 1);
-const NOWHERE: &str = "02:ff:00:00:00:00";
+const NOWHERE: HardwareAddress = [2, 0xff, 0, 0, 0, 0];
 
 pub struct Bridge {
     /// For each node, an idle process that keeps its namespace over restarts.
     holders: Vec<Child>,
+    /// Started for the first slow link.
+    relay: Option<Relay>,
 }
 
 impl Bridge {
@@ -33,7 +37,7 @@ impl Bridge {
         // Without an address of its own, a bridge changes it when a port is added.
         ip(program("ip"), "link add name switch address 02:fe:00:00:00:00 up type bridge")?;
         ip(program("ip"), &format!("address add {CLIENTS}/16 dev switch"))?;
-        Ok(Self { holders: Vec::new() })
+        Ok(Self { holders: Vec::new(), relay: None })
     }
 
     pub fn add_host(&mut self) -> Result<Ipv4Addr, Error> {
@@ -41,7 +45,7 @@ impl Bridge {
         // SAFETY: one system call between fork and exec.
         unsafe { sleep.arg("infinity").pre_exec(|| unshare(libc::CLONE_NEWNET)) };
         let (host, holder) = (self.holders.len(), Child(sleep.spawn()?));
-        let peer = format!("name eth0 address {} netns {}", hardware_address(host), holder.0.id());
+        let peer = format!("name eth0 address {} netns {}", spell(hardware_address(host)), holder.0.id());
         self.holders.push(holder);
         ip(program("ip"), &format!("link add name port{host} master switch up type veth peer {peer}"))?;
         for words in [&format!("address add {}/16 dev eth0", address(host)), "link set eth0 up", "link set lo up"] {
@@ -53,14 +57,38 @@ impl Bridge {
     /// A command that runs on a host.
     pub fn program(&self, host: usize, name: impl AsRef<OsStr>) -> Command {
         let mut command = program("nsenter");
-        command.args(["--target", &self.holders[host].0.id().to_string(), "--net", "--"]).arg(name);
+        command.args([&format!("--net={}", self.namespace(host)), "--"]).arg(name);
         command
     }
 
-    pub fn set_link(&self, sender: usize, receiver: usize, is_cut: bool) -> Result<(), Error> {
-        let hardware = if is_cut { NOWHERE.to_owned() } else { hardware_address(receiver) };
+    /// The path of a host's network namespace.
+    pub fn namespace(&self, host: usize) -> String {
+        format!("/proc/{}/ns/net", self.holders[host].0.id())
+    }
+
+    pub fn set_link(&mut self, sender: usize, receiver: usize, link: Link) -> Result<(), Error> {
+        let hardware = spell(match link {
+            Link::Whole => hardware_address(receiver),
+            Link::Cut => NOWHERE,
+            Link::Slow(slowness) => {
+                self.relay()?.slow_down(hardware_address(sender), hardware_address(receiver), slowness)
+            }
+        });
         let words = format!("neighbour replace {} lladdr {hardware} dev eth0 nud permanent", address(receiver));
         ip(self.program(sender, "ip"), &words)
+    }
+
+    fn relay(&mut self) -> Result<&Relay, Error> {
+        let relay = match self.relay.take() {
+            Some(relay) => relay,
+            None => {
+                ip(program("ip"), "link add name relayport master switch up type veth peer name relay")?;
+                // Without `arp off`, this port would answer for the clients' address, which is in its namespace.
+                ip(program("ip"), "link set relay arp off up")?;
+                Relay::start("relay").map_err(|error| format!("slow-link needs packet sockets, or --proxy: {error}"))?
+            }
+        };
+        Ok(self.relay.insert(relay))
     }
 }
 
@@ -68,8 +96,12 @@ fn address(host: usize) -> Ipv4Addr {
     Ipv4Addr::from_bits(CLIENTS.to_bits() + 10 + host as u32)
 }
 
-fn hardware_address(host: usize) -> String {
-    format!("02:00:00:00:{:02x}:{:02x}", host / 256, host % 256)
+fn hardware_address(host: usize) -> HardwareAddress {
+    [2, 0, 0, 0, (host / 256) as u8, host as u8]
+}
+
+fn spell(address: HardwareAddress) -> String {
+    address.map(|byte| format!("{byte:02x}")).join(":")
 }
 
 fn ip(mut command: Command, words: &str) -> Result<(), Error> {

@@ -1,18 +1,25 @@
 //! A TCP proxy in front of each node's cluster port, for machines that allow no namespaces. A cut link holds its bytes
-//! back until it is healed, as TCP would over a network that drops packets.
+//! back until it is healed, as TCP would over a network that drops packets. A slow link holds each piece back
+//! until its time has come.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
+use std::sync::Mutex;
 
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::tcp::{ReadHalf, WriteHalf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::watch;
+use tokio::sync::{mpsc, watch};
 use tokio::task::JoinSet;
+use tokio::time::timeout_at;
+
+use super::link::{Link, Pace};
 
 const BUFFER_BYTES: usize = 64 << 10;
+/// Pieces under way in one direction of a connection: 32 x 64 KiB = 2 MiB at most, like a socket's buffer.
+const PIECES_MAX: usize = 32;
 
 #[derive(Default)]
 pub struct Proxies {
@@ -24,6 +31,7 @@ pub struct Proxies {
 struct Links {
     /// Pairs of sender and receiver.
     cut: BTreeSet<(usize, usize)>,
+    slow: BTreeMap<(usize, usize), Mutex<Pace>>,
     process_ids: BTreeMap<usize, u32>,
 }
 
@@ -48,9 +56,17 @@ impl Proxies {
         self.links.send_modify(|links| links.process_ids.extend([(host, id)]));
     }
 
-    pub fn set_link(&self, sender: usize, receiver: usize, is_cut: bool) {
-        let link = (sender, receiver);
-        self.links.send_if_modified(|links| if is_cut { links.cut.insert(link) } else { links.cut.remove(&link) });
+    pub fn set_link(&self, sender: usize, receiver: usize, link: Link) {
+        let pair = (sender, receiver);
+        self.links.send_modify(|links| {
+            links.cut.remove(&pair);
+            links.slow.remove(&pair);
+            match link {
+                Link::Whole => {}
+                Link::Cut => links.cut.extend([pair]),
+                Link::Slow(slowness) => links.slow.extend([(pair, Mutex::new(Pace::new(slowness)))]),
+            }
+        });
     }
 }
 
@@ -72,15 +88,30 @@ async fn forward(
     link: (usize, usize),
     mut links: watch::Receiver<Links>,
 ) -> io::Result<()> {
-    let mut buffer = vec![0; BUFFER_BYTES];
-    loop {
-        let read = from.read(&mut buffer).await;
-        links.wait_for(|links| !links.cut.contains(&link)).await.map_err(io::Error::other)?;
-        match read? {
-            0 => return to.shutdown().await,
-            length => to.write_all(&buffer[..length]).await?,
+    let ((pieces, mut under_way), paces) = (mpsc::channel(PIECES_MAX), links.clone());
+    let receive = async move {
+        let mut buffer = vec![0; BUFFER_BYTES];
+        loop {
+            let piece = from.read(&mut buffer).await.map(|length| buffer[..length].to_vec());
+            let bytes = piece.as_ref().map_or(0, Vec::len);
+            let arrival = paces.borrow().slow.get(&link).map(|pace| pace.lock().expect("no holder panics").send(bytes));
+            if pieces.send((arrival, piece)).await.is_err() || bytes == 0 {
+                return Ok(());
+            }
         }
-    }
+    };
+    let deliver = async move {
+        while let Some((arrival, piece)) = under_way.recv().await {
+            if let Some(arrival) = arrival {
+                // A healed link delivers at once.
+                let _ = timeout_at(arrival, links.wait_for(|links| !links.slow.contains_key(&link))).await;
+            }
+            links.wait_for(|links| !links.cut.contains(&link)).await.map_err(io::Error::other)?;
+            to.write_all(&piece?).await?;
+        }
+        to.shutdown().await
+    };
+    tokio::try_join!(receive, deliver).map(drop)
 }
 
 /// Finds the node whose process has the socket with these ports. On loopback, all callers have the same IP address.

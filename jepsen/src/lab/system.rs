@@ -1,9 +1,10 @@
 //! Namespaces, mounts and child processes. All of them belong to this process, so the kernel removes them when it
 //! ends, in whatever way. The machine's own network and mounts are never changed.
 
-use std::ffi::OsStr;
+use std::ffi::{CString, OsStr};
 use std::fs::File;
 use std::io::{self, Write};
+use std::os::fd::FromRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
@@ -13,6 +14,10 @@ use crate::Error;
 
 /// Size of a disk that can be filled. It takes this much memory while it is full.
 const DISK_MEBIBYTES: usize = 256;
+/// Size of the `virtio_net_hdr` before each frame of a packet socket.
+pub const OFFLOAD_HEADER_BYTES: usize = 10;
+/// The option of packet(7) that asks for this header.
+const PACKET_VNET_HDR: libc::c_int = 15;
 
 /// Proof that this process has a private mount namespace, and may create further namespaces.
 #[derive(Clone, Copy)]
@@ -137,6 +142,29 @@ pub fn execute(command: &mut Command) -> Result<(), Error> {
 pub fn unshare(flags: libc::c_int) -> io::Result<()> {
     // SAFETY: touches no memory.
     checked(unsafe { libc::unshare(flags) })
+}
+
+/// A socket that reads and writes the Ethernet frames of an interface, and never blocks.
+///
+/// Virtual links neither cut large frames nor compute checksums. A header before each frame says what is left to do.
+pub fn packet_socket(interface: &str) -> io::Result<File> {
+    let (name, is_on) = (CString::new(interface)?, 1 as libc::c_int);
+    // SAFETY: each pointer is to a local value of the given size. The new descriptor has no other owner.
+    unsafe {
+        let socket = libc::socket(libc::AF_PACKET, libc::SOCK_RAW | libc::SOCK_NONBLOCK | libc::SOCK_CLOEXEC, 0);
+        checked(socket.min(0))?;
+        let file = File::from_raw_fd(socket);
+        let (option, option_bytes) = ((&raw const is_on).cast(), size_of_val(&is_on) as libc::socklen_t);
+        checked(libc::setsockopt(socket, libc::SOL_PACKET, PACKET_VNET_HDR, option, option_bytes))?;
+        let address = libc::sockaddr_ll {
+            sll_family: libc::AF_PACKET as u16,
+            sll_protocol: (libc::ETH_P_IP as u16).to_be(),
+            sll_ifindex: libc::if_nametoindex(name.as_ptr()).cast_signed(),
+            ..std::mem::zeroed()
+        };
+        checked(libc::bind(socket, (&raw const address).cast(), size_of_val(&address) as libc::socklen_t))?;
+        Ok(file)
+    }
 }
 
 /// Enters a user namespace in which the calling user is root.

@@ -4,9 +4,11 @@ use std::ops::Range;
 
 use bytes::Bytes;
 use futures::SinkExt;
+use tokio::time::Instant;
 use tokio_postgres::{Client, Error};
 
-use crate::history::{ACCOUNTS, Call, OPENING_BALANCE, REGISTERS, Rows};
+use super::lists;
+use crate::history::{ACCOUNTS, Call, OPENING_BALANCE, REGISTERS, Rows, Step};
 use crate::settings::Workload;
 
 /// Slots of each hypertable: one for each data node to lead.
@@ -34,14 +36,21 @@ pub fn setup(workload: Workload, copies: u8) -> Vec<String> {
             [accounts, hypertable("transfers", "amount bigint", 0, 0)].concat()
         }
         Workload::Moves => Vec::new(),
+        Workload::Lists => {
+            let plain =
+                format!("CREATE TABLE {} (time timestamptz, key bigint, {})", lists::PLAIN_TABLE, lists::COLUMNS);
+            [hypertable(lists::HYPERTABLE, lists::COLUMNS, 0, 0), vec![plain]].concat()
+        }
     }
 }
 
 /// One call on a connection.
 pub struct Attempt<'a> {
     pub client: &'a Client,
-    /// Whether a statement that commits was sent. Before that, every error means that nothing was applied.
-    pub may_have_committed: bool,
+    /// The time at which the first step of a transaction on lists was answered.
+    pub first_answer: Option<Instant>,
+    /// The time at which a statement that commits was sent. Before that, every error means that nothing was applied.
+    pub commit_sent: Option<Instant>,
 }
 
 impl Attempt<'_> {
@@ -69,6 +78,8 @@ impl Attempt<'_> {
                 self.commit(&format!("CALL timescaledb_experimental.move_chunk('{chunk}', '{source}', '{target}')"))
                     .await
             }
+            Call::Transact { ref steps, .. } => self.transact(steps).await,
+            Call::ReadLists => lists::read_all(self.client).await,
         }
     }
 
@@ -80,7 +91,7 @@ impl Attempt<'_> {
                 let sink = self.client.copy_in("COPY appends FROM STDIN WITH (FORMAT csv, QUOTE '''')").await?;
                 let mut sink = std::pin::pin!(sink);
                 sink.send(Bytes::from(append_rows(id, 0..rows).join("\n"))).await?;
-                self.may_have_committed = true;
+                self.commit_sent = Some(Instant::now());
                 sink.finish().await.map(|_| Rows::new())
             }
             2 if rows > 1 => {
@@ -113,8 +124,21 @@ impl Attempt<'_> {
         self.commit("COMMIT").await
     }
 
+    async fn transact(&mut self, steps: &[Step]) -> Result<Rows, Error> {
+        self.client.batch_execute("BEGIN ISOLATION LEVEL REPEATABLE READ").await?;
+        let mut rows = Rows::new();
+        for step in steps {
+            match *step {
+                Step::Append { key, element } => lists::append(self.client, key, element).await?,
+                Step::Read { key } => rows.push(lists::read(self.client, key).await?),
+            }
+            self.first_answer.get_or_insert_with(Instant::now);
+        }
+        self.commit("COMMIT").await.map(|_| rows)
+    }
+
     async fn commit(&mut self, statement: &str) -> Result<Rows, Error> {
-        self.may_have_committed = true;
+        self.commit_sent = Some(Instant::now());
         self.client.batch_execute(statement).await.map(|()| Rows::new())
     }
 

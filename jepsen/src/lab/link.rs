@@ -1,0 +1,51 @@
+//! The state of the way from one node to another, and the time that bytes take on a slow one.
+
+use std::time::Duration;
+
+use rand::{Rng, SeedableRng};
+use rand_chacha::ChaCha8Rng;
+use tokio::time::Instant;
+
+#[derive(Clone, Copy)]
+pub enum Link {
+    Whole,
+    Cut,
+    Slow(Slowness),
+}
+
+#[derive(Clone, Copy, Debug)]
+pub struct Slowness {
+    pub delay: Duration,
+    /// The most that is added to the delay at random.
+    pub jitter: Duration,
+    pub bytes_per_second: u32,
+}
+
+/// A slow link in use. It sends one piece after another, and never reorders them.
+pub struct Pace {
+    slowness: Slowness,
+    random: ChaCha8Rng,
+    /// The time at which the last piece has been sent.
+    idle_at: Instant,
+    last_arrival: Instant,
+}
+
+impl Pace {
+    pub fn new(slowness: Slowness) -> Self {
+        let (random, now) = (ChaCha8Rng::seed_from_u64(slowness.bytes_per_second.into()), Instant::now());
+        Self { slowness, random, idle_at: now, last_arrival: now }
+    }
+
+    /// The time for which a new piece would wait before it is sent.
+    pub fn backlog(&self) -> Duration {
+        self.idle_at.saturating_duration_since(Instant::now())
+    }
+
+    /// Takes a piece, and returns the time of its arrival.
+    pub fn send(&mut self, bytes: usize) -> Instant {
+        let Slowness { delay, jitter, bytes_per_second } = self.slowness;
+        self.idle_at = self.idle_at.max(Instant::now()) + Duration::from_secs(bytes as u64) / bytes_per_second;
+        self.last_arrival = self.last_arrival.max(self.idle_at + delay + jitter.mul_f64(self.random.random()));
+        self.last_arrival
+    }
+}
