@@ -62,6 +62,8 @@ pub struct DataNodeOptions {
     pub memtable_bytes_max: Option<usize>,
     /// How long deleted rows are kept (R24); `None` for the engine's default.
     pub history: Option<Duration>,
+    /// Age at which rows are flushed; `None` for the engine's default.
+    pub flush_age: Option<Duration>,
     /// Size of a log file; `None` for the engine's default.
     pub wal_file_bytes: Option<usize>,
     /// Memory for the rows that a shard's scans have decoded. Their operators get the same amount again.
@@ -386,6 +388,7 @@ fn shard_options(options: &DataNodeOptions, shard: ShardId) -> ShardOptions {
     let directory = options.directory.join(format!("shard-{shard}"));
     let mut shard_options = ShardOptions::new(shard, directory, options.cluster_id, options.node);
     shard_options.history = options.history.unwrap_or(shard_options.history);
+    shard_options.flush_age = options.flush_age.unwrap_or(shard_options.flush_age);
     if let Some(bytes) = options.memtable_bytes_max {
         shard_options.memtable_bytes_max = bytes;
     }

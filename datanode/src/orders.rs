@@ -338,7 +338,7 @@ impl Sweeper {
         };
         if shard.call(Lane::Write, remove).await? {
             self.office.forget(chunk);
-            info!(%chunk, "removed a chunk that the catalog lists no more");
+            info!(task = "chunk removal", %chunk, "removed a chunk that the catalog lists no more");
         }
         Ok(())
     }

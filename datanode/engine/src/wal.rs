@@ -17,6 +17,7 @@ use std::rc::Rc;
 use bytes::Bytes;
 use futures::lock::Mutex;
 use meridian_proto::ChunkId;
+use tracing::debug;
 
 use self::batch::{KIND_CHUNKS, KIND_MARK, KIND_START, Part};
 use self::header::{HEADER_BYTES, WAL_FORMAT_VERSION};
@@ -320,6 +321,7 @@ impl<D: Disk> Wal<D> {
             };
             if self.ready.borrow().len() < READY_FILES_MAX && bytes == self.options.file_bytes {
                 self.recycle(oldest, bytes).await?;
+                debug!(task = "log recycling", file = oldest, "recycled a log file");
             } else {
                 self.disk.remove(&self.options.directory.join(layout::wal_name(oldest))).await?;
                 // Deleted one by one, oldest first: a gap in the middle would look like a lost file.

@@ -114,7 +114,7 @@ impl Copies {
     fn finish(&self, (chunk, to): Target, sent: &Result<(), Refusal>) {
         let Some(State::Running((bytes, _))) = self.queue().remove(&(chunk, to)) else { return };
         match sent {
-            Ok(()) => info!(%chunk, %to, bytes, "copied a chunk"),
+            Ok(()) => info!(task = "chunk copy", %chunk, %to, bytes, "copied a chunk"),
             Err(error) if error.is_routing() || matches!(error, Refusal::Conflict(_)) => {
                 info!(%chunk, %to, bytes, %error, "gave up a copy");
             }

@@ -47,5 +47,5 @@ async fn scrub(peers: &Peers, healer: &Healer, throttle: &Throttle) {
             Err(error) => debug!(%chunk, %error, "not scrubbed"),
         }
     }
-    info!(chunks = chunks.len(), damaged, "scrubbed");
+    info!(task = "scrub", chunks = chunks.len(), damaged, "scrubbed");
 }

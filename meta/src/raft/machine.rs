@@ -13,7 +13,7 @@ use openraft::{
     SnapshotMeta, StorageError, StorageIOError, StoredMembership,
 };
 use tokio::sync::watch;
-use tracing::warn;
+use tracing::{info, warn};
 
 use super::addresses::AddressBook;
 use super::storage::{from_raft_membership, to_raft_membership};
@@ -210,6 +210,7 @@ impl RaftSnapshotBuilder<TypeConfig> for Machine {
     async fn build_snapshot(&mut self) -> Result<Snapshot<TypeConfig>> {
         let image = Arc::new(self.published.read(State::image));
         self.save(&image).await?;
+        info!(task = "catalog image", version = %image.catalog.version(), "saved an image of the catalog");
         Ok(to_snapshot(image))
     }
 }

@@ -79,7 +79,7 @@ async fn run_job(context: Arc<GatewayContext>, job: Arc<Job>, lost: Cancellation
     let ended = AssertUnwindSafe(execute(&context, &job, &lost)).catch_unwind().await;
     let failure = match ended.unwrap_or_else(|_| Err(SqlError::new("XX000", "the job panicked"))) {
         Ok(()) => {
-            info!(job = %id, run, "job succeeded");
+            info!(task = "job", job = %id, run, "job succeeded");
             None
         }
         Err(error) => {

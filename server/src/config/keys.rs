@@ -158,6 +158,12 @@ pub const KEYS: &[Key] = &[
         meaning: "time after which the copies of a dead data node are replaced; the same on every access node",
     },
     Key {
+        name: "cluster.image_every",
+        form: Form::Count,
+        default: "10000",
+        meaning: "changes of the catalog after which an access node saves an image of it and shortens its log",
+    },
+    Key {
         name: "grpc.listen",
         form: Form::Address,
         default: "",
@@ -175,6 +181,12 @@ pub const KEYS: &[Key] = &[
         form: Form::Bytes,
         default: "256MiB",
         meaning: "memory for rows of a shard that are not in segments yet",
+    },
+    Key {
+        name: "data.flush_after",
+        form: Form::Duration,
+        default: "600s",
+        meaning: "age at which rows in memory are written to a segment, so that their log can be reused",
     },
     Key {
         name: "data.history",

@@ -39,6 +39,7 @@ pub struct Config {
     pub heartbeat: Duration,
     pub dead_after: Duration,
     pub repair_after: Duration,
+    pub image_every_entries: u64,
     /// Address for gRPC and HTTP clients; `None` for a port that the node chooses.
     pub grpc_listen: Option<String>,
     pub admin_listen: String,
@@ -51,6 +52,7 @@ pub struct Config {
     pub page_cache_bytes_max: usize,
     pub memory_wait: Duration,
     pub history: Duration,
+    pub flush_age: Duration,
     pub wal_file_bytes: usize,
     pub hung_after: Duration,
     pub replication: ReplicationOptions,
@@ -116,6 +118,7 @@ impl Config {
             heartbeat: Duration::from_millis(settings.count("cluster.heartbeat")),
             dead_after: Duration::from_millis(settings.count("cluster.dead_after")),
             repair_after: Duration::from_millis(settings.count("cluster.repair_after")),
+            image_every_entries: settings.count("cluster.image_every"),
             grpc_listen: Some(settings.text("grpc.listen")).filter(|address| !address.is_empty()),
             admin_listen: settings.text("admin.listen"),
             shards: number(settings, "data.shards")?,
@@ -125,6 +128,7 @@ impl Config {
             page_cache_bytes_max: number(settings, "data.page_cache")?,
             memory_wait: Duration::from_millis(settings.count("data.memory_wait")),
             history: Duration::from_millis(settings.count("data.history")),
+            flush_age: Duration::from_millis(settings.count("data.flush_after")),
             wal_file_bytes: number(settings, "data.wal_file")?,
             hung_after: Duration::from_millis(settings.count("data.hung_after")),
             replication: ReplicationOptions {
@@ -183,6 +187,12 @@ impl Config {
         }
         if self.replication.scrub_pause < Duration::from_secs(1) {
             return wrong("data.scrub_pause", "must be at least 1s");
+        }
+        if self.flush_age < Duration::from_millis(100) {
+            return wrong("data.flush_after", "must be at least 100ms");
+        }
+        if !(10..=1_000_000).contains(&self.image_every_entries) {
+            return wrong("cluster.image_every", "must be from 10 to 1000000");
         }
         if self.hung_after < Duration::from_secs(1) {
             return wrong("data.hung_after", "must be at least 1s");

@@ -55,6 +55,7 @@ impl Access {
         options.heartbeat = config.heartbeat;
         options.dead_after = config.dead_after;
         options.repair_after = config.repair_after;
+        options.image_every_entries = config.image_every_entries;
         let awaited = awaited(node)?;
         let member = Member::start(options).await.map_err(Failure::failed)?;
         node.services.add(member.service());

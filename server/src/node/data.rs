@@ -31,6 +31,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
         cluster_id,
         node: id,
         history: Some(node.config.history),
+        flush_age: Some(node.config.flush_age),
         memtable_bytes_max: Some(node.config.memtable_bytes_max),
         wal_file_bytes: Some(node.config.wal_file_bytes),
         scan_bytes_max: node.config.scan_bytes_max,

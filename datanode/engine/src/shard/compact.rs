@@ -174,7 +174,8 @@ impl<D: Disk> Inner<D> {
         };
         let fresh = self.rewrite(&rewrite, CompressionChange::Keep).await?;
         let rows: u64 = fresh.iter().map(|segment| segment.rows).sum();
-        debug!(chunk = %chunk.id, inputs = rewrite.inputs.len(), rows, elapsed = ?(executor::now() - started), "compacted");
+        let elapsed = executor::now() - started;
+        debug!(task = "compaction", chunk = %chunk.id, inputs = rewrite.inputs.len(), rows, ?elapsed, "compacted");
         self.finish_rewrite(rewrite).await?;
         Ok(true)
     }

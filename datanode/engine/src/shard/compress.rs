@@ -180,7 +180,8 @@ impl<D: Disk> Inner<D> {
         let compression = CompressionV2 { order: (&rewrite.order).into(), bytes_before };
         let fresh = self.rewrite(&rewrite, CompressionChange::Wished(wish, Some(compression))).await?;
         let (rows, bytes_after) = (fresh.iter().map(|s| s.rows).sum(), fresh.iter().map(|s| s.file_bytes).sum());
-        info!(chunk = %chunk.id, rows, bytes_inputs, bytes_after, elapsed = ?(executor::now() - started), "compressed");
+        let elapsed = executor::now() - started;
+        info!(task = "compression", chunk = %chunk.id, rows, bytes_inputs, bytes_after, ?elapsed, "compressed");
         self.finish_rewrite(rewrite).await?;
         self.rewrites.due.note_compaction(chunk.id, true);
         Ok(CompressOutcome::Compressed { rows, bytes_before: bytes_inputs, bytes_after })

@@ -274,7 +274,8 @@ impl<D: Disk> Inner<D> {
         capture.manifest.segments.extend(fresh.iter().cloned());
         self.store_manifest(chunk, &mut capture.manifest, &fresh).await?;
         let rows: u64 = fresh.iter().map(|segment| segment.rows).sum();
-        debug!(chunk = %chunk.id, rows, segments = fresh.len(), elapsed = ?(executor::now() - started), "flushed");
+        let elapsed = executor::now() - started;
+        debug!(task = "flush", chunk = %chunk.id, rows, segments = fresh.len(), ?elapsed, "flushed");
         Ok(fresh)
     }
 

@@ -61,7 +61,7 @@ impl<D: Disk> Inner<D> {
         let is_purged = |lsn: Lsn| lsns.binary_search(&lsn).is_ok();
         self.edit_manifest(chunk, |manifest| manifest.state.deletions.retain(|of| !is_purged(Lsn(of.lsn)))).await?;
         self.drive(chunk, |state| state.replica.forget_deletions(is_purged));
-        info!(chunk = %chunk.id, rows, "removed deleted rows");
+        info!(task = "purge", chunk = %chunk.id, rows, "removed deleted rows");
         Ok(())
     }
 
