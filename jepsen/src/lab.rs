@@ -10,9 +10,12 @@ mod clock;
 #[cfg(test)]
 mod tests;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::fs::{self, File};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
+use std::rc::Rc;
 use std::time::Duration;
 
 use serde_json::Value;
@@ -32,7 +35,6 @@ pub use system::Isolation;
 use system::{Child, Disk, StoppedThread, program};
 
 pub const ACCESS_NODES: usize = 3;
-const DATA_NODES: usize = 5;
 pub const SHARDS: usize = 2;
 /// Every node has an IP address of its own, and these ports on it.
 const SQL_PORT: u16 = 24433;
@@ -41,7 +43,7 @@ const ADMIN_PORT: u16 = 24436;
 /// Small limits, so that flushes and the recycling of logs happen within a short run.
 const NODE_FLAGS: &str = "--set data.wal_file=1MiB --set data.memtable=2MiB";
 /// Longest wait for anything that the cluster does by itself.
-const PATIENCE: Duration = Duration::from_secs(90);
+pub const PATIENCE: Duration = Duration::from_secs(90);
 const POLL_PAUSE: Duration = Duration::from_millis(200);
 
 pub struct Lab {
@@ -57,9 +59,23 @@ pub struct Lab {
     /// Set if data nodes get disks that can be filled.
     mounts: Option<Isolation>,
     settings: Settings,
+    /// Configuration keys for all nodes, as KEY=VALUE.
+    keys: Vec<String>,
+    roster: Roster,
     binary: PathBuf,
     logs: PathBuf,
     folder: TempDir,
+}
+
+/// Every node that ever ran, by name. It can be read while a nemesis has the lab.
+pub type Roster = Rc<RefCell<BTreeMap<String, Traces>>>;
+
+/// Where a node can be observed.
+pub struct Traces {
+    /// `None` while the node is killed, and after its removal.
+    pub process: Option<u32>,
+    pub data_dir: PathBuf,
+    pub log: PathBuf,
 }
 
 enum Network {
@@ -77,9 +93,10 @@ struct Node {
 }
 
 impl Lab {
-    /// Starts the cluster and waits until every node is ready.
+    /// Starts the cluster and waits until every node is ready. The settings' keys win over the workload's.
     pub async fn start(
         settings: &Settings,
+        workload_keys: Vec<String>,
         isolation: Option<Isolation>,
         bridge: Option<Bridge>,
         binary: &Path,
@@ -94,6 +111,8 @@ impl Lab {
             clocks: settings.nemeses.contains(&Nemesis::Clock).then(|| Clocks::new(folder.path())).transpose()?,
             mounts: isolation.filter(|_| settings.nemeses.contains(&Nemesis::FullDisk)),
             settings: settings.clone(),
+            keys: [known_keys(binary, workload_keys)?, settings.set.clone()].concat(),
+            roster: Roster::default(),
             binary: binary.to_owned(),
             logs: logs.to_owned(),
             folder,
@@ -102,7 +121,7 @@ impl Lab {
         fs::write(lab.folder.path().join("rules"), rules)?;
         lab.add_node().await?;
         lab.meridian(&format!("cluster init --timeout 60 --replication-factor {}", settings.copies)).await?;
-        for _ in 1..ACCESS_NODES + DATA_NODES {
+        for _ in 1..ACCESS_NODES + usize::from(settings.data_nodes) {
             lab.add_node().await?;
         }
         lab.wait_whole().await?;
@@ -124,6 +143,10 @@ impl Lab {
 
     pub fn gateways(&self) -> Vec<SocketAddr> {
         self.nodes[..ACCESS_NODES].iter().map(|node| node.address(SQL_PORT)).collect()
+    }
+
+    pub fn roster(&self) -> Roster {
+        Rc::clone(&self.roster)
     }
 
     /// The leader of the meta group.
@@ -157,15 +180,16 @@ impl Lab {
     pub async fn remove(&mut self, node: usize) -> Result<(), Error> {
         self.meridian(&format!("node drain {}", self.name(node))).await?;
         self.meridian(&format!("node remove {}", self.name(node))).await?;
+        self.set_child(node, None);
         let node = &mut self.nodes[node];
-        (node.child, node.disk, node.is_removed) = (None, None, true);
+        (node.disk, node.is_removed) = (None, true);
         Ok(())
     }
 
     pub fn kill(&mut self, nodes: &[usize]) {
         // All get the signal before the first is waited for.
         self.signal(nodes, libc::SIGKILL);
-        nodes.iter().for_each(|node| self.nodes[*node].child = None);
+        nodes.iter().for_each(|node| self.set_child(*node, None));
     }
 
     pub fn pause(&mut self, nodes: &[usize]) {
@@ -278,7 +302,7 @@ impl Lab {
     fn take_ended(&mut self) -> Option<String> {
         (0..self.nodes.len()).find_map(|node| {
             let status = self.nodes[node].child.as_mut()?.0.try_wait().ok()??;
-            self.nodes[node].child = None;
+            self.set_child(node, None);
             let log = fs::read_to_string(self.log_path(node)).unwrap_or_default();
             Some(format!("{} ended by itself ({status}): {}", self.name(node), log.lines().last().unwrap_or_default()))
         })
@@ -298,16 +322,23 @@ impl Lab {
         command.arg(format!("--join={}", self.access_addresses(Some(index))));
         command.arg(format!("--set=sql.access_rules={}", self.folder.path().join("rules").display()));
         command.arg(format!("--shards={SHARDS}"));
-        command.args(NODE_FLAGS.split(' ')).args(self.settings.set.iter().map(|pair| format!("--set={pair}")));
         self.clocks.iter().try_for_each(|clocks| clocks.prepare(index, &mut command))?;
+        command.args(NODE_FLAGS.split(' ')).args(self.keys.iter().map(|pair| format!("--set={pair}")));
         let log = File::options().create(true).append(true).open(self.log_path(index))?;
         let child = command.stdout(log.try_clone()?).stderr(log).spawn()?;
         if let Network::Proxies(proxies) = &self.network {
             proxies.set_process_id(index, child.id());
         }
         self.clocks.iter_mut().for_each(|clocks| clocks.set_process_id(index, child.id()));
-        self.nodes[index].child = Some(Child(child));
+        self.set_child(index, Some(Child(child)));
         Ok(())
+    }
+
+    fn set_child(&mut self, node: usize, child: Option<Child>) {
+        let process = child.as_ref().map(|child| child.0.id());
+        let traces = Traces { process, data_dir: self.data_dir(node), log: self.log_path(node) };
+        self.roster.borrow_mut().insert(self.name(node).to_owned(), traces);
+        self.nodes[node].child = child;
     }
 
     fn signal(&mut self, nodes: &[usize], signal: libc::c_int) {
@@ -350,6 +381,19 @@ impl Node {
         stream.read_to_string(&mut answer).await?;
         if answer.starts_with("HTTP/1.1 200") { Ok(()) } else { Err(answer.lines().last().unwrap_or_default().into()) }
     }
+}
+
+/// Leaves out the pairs that the binary refuses, so that an older release can be tested too.
+fn known_keys(binary: &Path, pairs: Vec<String>) -> Result<Vec<String>, Error> {
+    let mut known = Vec::new();
+    for pair in pairs {
+        if program(binary).args(["config", "check", "--set", &pair]).output()?.status.success() {
+            known.push(pair);
+        } else {
+            println!("{} refuses {pair}, and runs without it", binary.display());
+        }
+    }
+    Ok(known)
 }
 
 /// Repeats an attempt until it succeeds. Fails with its last error when the time is up.

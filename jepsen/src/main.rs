@@ -2,6 +2,7 @@
 //!
 //! A `run` starts a `lab`, in which the clients of a `workload` record a `history` while a `nemesis` causes faults.
 //! The `checker` then tells whether the history keeps the promises, and `report` and `plot` show it.
+//! The workload `life` is too long for a history, and checks as it goes.
 //!
 //! Modules in order; each uses only those before it.
 
@@ -9,6 +10,7 @@ mod settings;
 mod history;
 mod checker;
 mod lab;
+mod life;
 mod workload;
 mod nemesis;
 mod plot;
@@ -22,13 +24,14 @@ use clap::{Args, Parser};
 
 use history::History;
 use lab::Isolation;
+use life::Summary;
 use report::Report;
 use settings::{Nemesis, Settings};
 
 /// A failure of the lab or the cluster that ends a run.
 type Error = Box<dyn std::error::Error + Send + Sync>;
 
-/// Fault runs of Meridian: 3 access nodes and 5 data nodes as real processes on this machine
+/// Fault runs of Meridian: 3 access nodes and by default 5 data nodes as real processes on this machine
 #[derive(Parser)]
 #[command(after_help = "\
 Exit codes: 0 valid, 1 a promise is broken or too little happened, 2 the run could not be made.
@@ -47,6 +50,9 @@ enum Command {
 struct RunArgs {
     #[command(flatten)]
     settings: Settings,
+    /// Run `life` without any nemesis
+    #[arg(long, conflicts_with = "nemeses")]
+    no_faults: bool,
     /// The binary under test [default: `meridian` beside this program]
     #[arg(long, env = "MERIDIAN_BIN", value_name = "FILE")]
     binary: Option<PathBuf>,
@@ -57,7 +63,7 @@ struct RunArgs {
 
 fn main() -> ExitCode {
     let is_valid = match Command::parse() {
-        Command::Run(args) => args.run(args.settings.clone(), Isolation::enter()).map(|report| report.is_valid()),
+        Command::Run(args) => args.run(args.settings(), Isolation::enter()).map(|report| report.is_valid()),
         Command::Table(args) => table(&args),
         Command::Check { folder } => check(&folder),
     };
@@ -71,9 +77,9 @@ fn main() -> ExitCode {
 }
 
 fn table(args: &RunArgs) -> Result<bool, Error> {
-    let (isolation, all) = (Isolation::enter(), &args.settings.nemeses);
+    let (isolation, all) = (Isolation::enter(), args.settings().nemeses);
     let alone = all.iter().map(|nemesis| vec![*nemesis]);
-    let runs: Vec<Vec<Nemesis>> = alone.chain((all.len() > 1).then(|| all.clone())).collect();
+    let runs: Vec<Vec<Nemesis>> = alone.chain((all.len() != 1).then(|| all.clone())).collect();
     let mut reports = Vec::new();
     for nemeses in runs {
         reports.push(args.run(Settings { nemeses, ..args.settings.clone() }, isolation)?);
@@ -84,12 +90,19 @@ fn table(args: &RunArgs) -> Result<bool, Error> {
 }
 
 fn check(folder: &Path) -> Result<bool, Error> {
-    let report = Report::new(History::read(folder)?);
+    let history = History::read(folder)?;
+    let life = history.settings.is_life().then(|| Summary::read(folder)).transpose()?;
+    let report = Report::new(history, life);
     print!("{report}");
     Ok(report.is_valid())
 }
 
 impl RunArgs {
+    fn settings(&self) -> Settings {
+        let nemeses = if self.no_faults { Vec::new() } else { self.settings.nemeses.clone() };
+        Settings { nemeses, ..self.settings.clone() }
+    }
+
     fn run(&self, settings: Settings, isolation: Option<Isolation>) -> Result<Report, Error> {
         let binary = self.binary.clone().unwrap_or(std::env::current_exe()?.with_file_name("meridian"));
         if !binary.is_file() {
@@ -97,12 +110,18 @@ impl RunArgs {
         }
         let seconds = std::time::UNIX_EPOCH.elapsed()?.as_secs();
         let folder = self.out.join(format!("{seconds}-{}", settings::names(&settings.nemeses)));
-        let history = run::run(settings, isolation, &binary.canonicalize()?, &folder)?;
+        let (history, life) = run::run(settings, isolation, &binary.canonicalize()?, &folder)?;
         history.write(&folder)?;
-        std::fs::write(folder.join("latency.svg"), plot::latencies(&history))?;
-        let report = Report::new(history);
-        std::fs::write(folder.join("report.md"), format!("{report}\n![Latencies and faults](latency.svg)\n"))?;
-        println!("\n{report}\nReport, plot, history and logs: {}\n", folder.display());
+        let mut figure = "";
+        if let Some(life) = &life {
+            life.write(&folder)?;
+        } else {
+            std::fs::write(folder.join("latency.svg"), plot::latencies(&history))?;
+            figure = "\n![Latencies and faults](latency.svg)\n";
+        }
+        let report = Report::new(history, life);
+        std::fs::write(folder.join("report.md"), format!("{report}{figure}"))?;
+        println!("\n{report}\nReport, history and logs: {}\n", folder.display());
         Ok(report)
     }
 }

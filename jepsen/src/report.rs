@@ -6,6 +6,7 @@ use std::ops::RangeInclusive;
 
 use crate::checker::{Anomaly, Violations, check};
 use crate::history::{History, Operation, Outcome, seconds};
+use crate::life::{self, RESOURCES, Summary};
 use crate::settings::{Workload, names};
 
 /// Most violations that a report lists. One lost chunk causes thousands.
@@ -14,27 +15,46 @@ const VIOLATIONS_SHOWN: usize = 20;
 pub struct Report {
     history: History,
     violations: Violations,
+    life: Option<Summary>,
 }
 
 impl Report {
-    pub fn new(history: History) -> Self {
-        Self { violations: check(&history.operations), history }
+    pub fn new(history: History, life: Option<Summary>) -> Self {
+        Self { violations: check(&history.operations), history, life }
     }
 
     pub fn is_valid(&self) -> bool {
         self.verdict() == "valid"
     }
 
-    /// A run without faults, or with a workload that never succeeded, proves nothing and is void.
+    /// A run without faults, or with a workload that never succeeded, proves nothing and is void. A life needs no
+    /// faults, but each of its background tasks.
     fn verdict(&self) -> &'static str {
-        let History { settings, operations, faults, incidents, .. } = &self.history;
+        let History { settings, operations, faults, .. } = &self.history;
         let has_written = |workload: &Workload| operations.iter().any(|write| write.is_progress_of(*workload));
-        if self.violations.lines().next().is_some() || !incidents.is_empty() {
+        let is_void = match &self.life {
+            Some(life) => !life.omissions().is_empty(),
+            None => faults.is_empty() || !settings.workloads.iter().all(has_written),
+        };
+        if !self.found().is_empty() {
             "INVALID"
-        } else if faults.is_empty() || !settings.workloads.iter().all(has_written) {
+        } else if is_void {
             "VOID"
         } else {
             "valid"
+        }
+    }
+
+    /// All that makes the run invalid.
+    fn found(&self) -> Vec<String> {
+        let of_life = self.life.iter().flat_map(Summary::violations);
+        self.history.incidents.iter().cloned().chain(self.violations.lines()).chain(of_life).collect()
+    }
+
+    fn lost_and_doubled(&self) -> [usize; 2] {
+        match &self.life {
+            Some(life) => [life::Anomaly::Lost, life::Anomaly::Doubled].map(|anomaly| life.count(anomaly)),
+            None => [Anomaly::Lost, Anomaly::Doubled].map(|anomaly| self.violations.count(anomaly)),
         }
     }
 
@@ -53,6 +73,10 @@ impl Report {
 
     /// For each workload, the longest time without writes that ended within a span, as cells.
     fn gaps(&self, span_us: RangeInclusive<u64>) -> String {
+        if let Some(life) = &self.life {
+            let gaps = life.gaps_us.iter().filter(|(end_us, _)| span_us.contains(end_us)).map(|(_, gap_us)| *gap_us);
+            return gaps.max().map_or("under 1 s".to_owned(), |gap_us| format!("{:.1} s", seconds(gap_us)));
+        }
         let History { settings, operations, end_us, .. } = &self.history;
         let longest = |workload| {
             let writes = operations.iter().filter(|write| write.is_progress_of(workload) && write.end_us < *end_us);
@@ -64,8 +88,8 @@ impl Report {
     }
 
     fn gap_columns(&self) -> String {
-        let columns =
-            self.history.settings.writing().into_iter().map(|workload| format!("gap: {}", names(&[workload])));
+        let workloads = self.history.settings.writing().into_iter().chain(self.life.as_ref().map(|_| Workload::Life));
+        let columns = workloads.map(|workload| format!("gap: {}", names(&[workload])));
         columns.collect::<Vec<_>>().join(" | ")
     }
 
@@ -76,6 +100,9 @@ impl Report {
                 let counts = self.counts(|one| one.call.workload() == workload && one.call.is_write() == is_write);
                 writeln!(f, "| {} {kind} | {counts} |", names(&[workload]))?;
             }
+        }
+        for (kind, [acknowledged, failed, unknown]) in self.life.iter().flat_map(|life| &life.calls) {
+            writeln!(f, "| {kind} | {acknowledged} | {failed} | {unknown} |")?;
         }
         if self.history.settings.workloads.contains(&Workload::Moves) {
             writeln!(f, "| moves | {} |", self.counts(|one| one.call.workload() == Workload::Moves))?;
@@ -96,9 +123,9 @@ impl Report {
     }
 
     fn write_errors(&self, f: &mut Formatter) -> fmt::Result {
-        let mut errors = BTreeMap::new();
+        let mut errors = self.life.as_ref().map_or_else(BTreeMap::new, |life| life.errors.clone());
         for (code, message) in self.history.operations.iter().filter_map(|one| one.error()?.split_once(": ")) {
-            errors.entry(code).or_insert((0, message)).0 += 1;
+            errors.entry(code.to_owned()).or_insert((0, message.to_owned())).0 += 1;
         }
         writeln!(f, "\n{}", header("error | count | first message"))?;
         errors.iter().try_for_each(|(code, (count, message))| writeln!(f, "| {code} | {count} | {message} |"))
@@ -106,8 +133,11 @@ impl Report {
 
     fn table_row(&self) -> String {
         let History { settings, faults, .. } = &self.history;
-        let writes = self.counts(|one| one.call.is_write() && one.call.workload() != Workload::Moves);
-        let [lost, doubled] = [Anomaly::Lost, Anomaly::Doubled].map(|anomaly| self.violations.count(anomaly));
+        let writes = match &self.life {
+            Some(life) => life.writes.map(|count| count.to_string()).join(" | "),
+            None => self.counts(|one| one.call.is_write() && one.call.workload() != Workload::Moves),
+        };
+        let [lost, doubled] = self.lost_and_doubled();
         let (nemeses, gaps) = (names(&settings.nemeses), self.gaps(0..=u64::MAX));
         format!("| {nemeses} | {} | {} | {writes} | {lost} | {doubled} | {gaps} |\n", self.verdict(), faults.len())
     }
@@ -115,11 +145,16 @@ impl Report {
 
 impl Display for Report {
     fn fmt(&self, f: &mut Formatter) -> fmt::Result {
-        let [lost, doubled] = [Anomaly::Lost, Anomaly::Doubled].map(|anomaly| self.violations.count(anomaly));
+        let [lost, doubled] = self.lost_and_doubled();
         writeln!(f, "# Verdict: {}\n\n`{}`\n", self.verdict(), self.history.settings.command())?;
-        let found: Vec<String> = self.history.incidents.iter().cloned().chain(self.violations.lines()).collect();
-        writeln!(f, "{lost} writes lost, {doubled} doubled, {} violations in all.", found.len())?;
+        let counts = match self.life.as_ref().map(|life| life.count(life::Anomaly::Changed)) {
+            Some(changed) => format!("{lost} rows lost, {doubled} doubled, {changed} changed"),
+            None => format!("{lost} writes lost, {doubled} doubled"),
+        };
+        let found = self.found();
+        writeln!(f, "{counts}, {} violations in all.", found.len())?;
         found.iter().take(VIOLATIONS_SHOWN).try_for_each(|line| writeln!(f, "- {line}"))?;
+        self.life.iter().try_for_each(|life| write_life(life, f))?;
         self.write_counts(f)?;
         self.write_faults(f)?;
         self.write_errors(f)
@@ -133,6 +168,63 @@ pub fn table(reports: &[Report]) -> String {
     format!("{}\n{}", header(&columns), reports.iter().map(Report::table_row).collect::<String>())
 }
 
+fn write_life(life: &Summary, f: &mut Formatter) -> fmt::Result {
+    let omissions = life.omissions();
+    if !omissions.is_empty() {
+        writeln!(f, "\nNever ran: {}.", omissions.join(", "))?;
+    }
+    writeln!(
+        f,
+        "\n{} writes were acknowledged. {} copies of chunks were read at the end.",
+        life.writes[0], life.copies_read
+    )?;
+    writeln!(f, "\n{}", header("background task | runs"))?;
+    life.tasks.iter().try_for_each(|(task, count)| writeln!(f, "| {task} | {count} |"))?;
+    writeln!(f, "\n{}", header(&format!("node | {}", RESOURCES.map(|resource| resource.name).join(" | "))))?;
+    life.usage().try_for_each(|(node, cells)| writeln!(f, "| {node} | {} |", cells.join(" | ")))
+}
+
 fn header(columns: &str) -> String {
     format!("| {columns} |\n|{}", "---|".repeat(columns.split('|').count()))
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::{Value, json};
+
+    use super::*;
+
+    /// The report of a life without faults, in whose summary one field is replaced.
+    fn report(field: &str, value: Value) -> String {
+        let settings = json!({
+            "workloads": ["Life"], "nemeses": [], "minutes": 1, "seed": 1, "rate": 1, "copies": 2, "proxy": false, "set": []
+        });
+        let history = json!({"settings": settings, "start_unix_us": 0, "operations": [], "faults": [], "end_us": 1, "incidents": []});
+        let mut life = json!(Summary::default());
+        for kind in ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"] {
+            life["calls"][kind] = json!([1, 0, 0]);
+        }
+        life[field] = value;
+        Report::new(serde_json::from_value(history).unwrap(), serde_json::from_value(life).unwrap()).to_string()
+    }
+
+    #[test]
+    fn a_life_is_void_without_a_task_and_invalid_with_a_wrong_row_or_a_leak() {
+        let leak: Vec<_> =
+            (0..100).map(|second| json!({"seconds": second, "process": 1, "used": [9, second, 9]})).collect();
+        for (field, value, expected) in [
+            ("tasks", json!({"purge": 1}), ["Verdict: valid", "| purge | 1 |"]),
+            ("tasks", json!({"purge": 0}), ["Verdict: VOID", "Never ran: purge."]),
+            ("calls", json!({"transaction": [0, 5, 5]}), ["Verdict: VOID", "Never ran: transaction, "]),
+            (
+                "findings",
+                json!({"Changed": {"a": 1, "b": 2}}),
+                ["Verdict: INVALID", "0 rows lost, 0 doubled, 2 changed"],
+            ),
+            ("samples", json!({"dn1": leak}), ["Verdict: INVALID", "Growth: disk in MiB of dn1"]),
+        ] {
+            let report = report(field, value);
+            assert!(expected.iter().all(|words| report.contains(words)), "{expected:?} is missing in:\n{report}");
+        }
+    }
 }

@@ -1,16 +1,27 @@
 //! One run, from the start of its cluster to its history.
 
 use std::path::Path;
+use std::rc::Rc;
 
 use tokio::signal::unix::{SignalKind, signal};
 
 use crate::history::History;
 use crate::lab::{Bridge, Isolation, Lab};
+use crate::life::{self, Life, Summary};
 use crate::settings::{Nemesis, Settings};
 use crate::workload::Clients;
 use crate::{Error, describe, nemesis};
 
-pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, logs: &Path) -> Result<History, Error> {
+/// A life has a summary, and no operations in its history.
+type Record = (History, Option<Summary>);
+
+pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, logs: &Path) -> Result<Record, Error> {
+    if settings.is_life() && settings.workloads.len() > 1 {
+        return Err("life changes the nodes' periods, so it runs without other workloads".into());
+    }
+    if settings.nemeses.is_empty() && !settings.is_life() {
+        return Err("only --workload life proves something without faults".into());
+    }
     if settings.copies == 1 && settings.nemeses.contains(&Nemesis::Wipe) {
         return Err("one copy cannot survive a wipe; choose others with --nemesis".into());
     }
@@ -26,8 +37,10 @@ pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, 
     tokio::runtime::Builder::new_current_thread().enable_all().build()?.block_on(async {
         let (mut interrupt, mut terminate) = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
         let recorded = async {
-            let lab = Lab::start(&settings, isolation, bridge, binary, logs).await;
-            record(&settings, lab.map_err(|error| format!("{error}; logs are in {}", logs.display()))?).await
+            let keys = if settings.is_life() { life::periods() } else { Vec::new() };
+            let lab = Lab::start(&settings, keys, isolation, bridge, binary, logs).await;
+            let lab = lab.map_err(|error| format!("{error}; logs are in {}", logs.display()))?;
+            if settings.is_life() { record_life(&settings, lab).await } else { record(&settings, lab).await }
         };
         tokio::select! {
             history = recorded => history,
@@ -37,7 +50,7 @@ pub fn run(mut settings: Settings, isolation: Option<Isolation>, binary: &Path, 
     })
 }
 
-async fn record(settings: &Settings, mut lab: Lab) -> Result<History, Error> {
+async fn record(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
     let clients = Clients::create(settings, lab.gateways()).await?;
     let start_unix_us = std::time::UNIX_EPOCH.elapsed()?.as_micros() as u64;
     let mut faults = Vec::new();
@@ -52,5 +65,35 @@ async fn record(settings: &Settings, mut lab: Lab) -> Result<History, Error> {
     let errors = results.iter().filter_map(|result| result.as_ref().err()).map(describe);
     let incidents = errors.chain(lab.panics()).collect();
     let operations = clients.into_operations();
-    Ok(History { settings: settings.clone(), start_unix_us, operations, faults, end_us, incidents })
+    Ok((History { settings: settings.clone(), start_unix_us, operations, faults, end_us, incidents }, None))
+}
+
+async fn record_life(settings: &Settings, mut lab: Lab) -> Result<Record, Error> {
+    let life = Rc::new(Life::create(settings, &lab).await?);
+    let mut clients = Clients::create(settings, lab.gateways()).await?;
+    clients.life = Some(Rc::clone(&life));
+    let start_unix_us = std::time::UNIX_EPOCH.elapsed()?.as_micros() as u64;
+    let mut faults = Vec::new();
+    let strike = async {
+        let planned = async {
+            if !settings.nemeses.is_empty() {
+                nemesis::run(settings, &mut lab, &clients, &mut faults).await?;
+            }
+            life.wait_for_end().await
+        };
+        let struck = tokio::select! {
+            struck = planned => struck,
+            () = life.wait_for_finding() => Ok(()),
+        };
+        life.stop();
+        // A finding can end the run in the middle of a fault, for whose end the clients' last calls wait.
+        (struck, lab.heal(), clients.now_us())
+    };
+    let ((struck, healed, end_us), ()) = tokio::join!(strike, life.run());
+    let results = [struck, healed, life.check_copies(&mut lab).await];
+    let errors = results.iter().filter_map(|result| result.as_ref().err()).map(describe);
+    let incidents = errors.chain(lab.panics()).collect();
+    let history =
+        History { settings: settings.clone(), start_unix_us, operations: Vec::new(), faults, end_us, incidents };
+    Ok((history, Some(life.finish()?)))
 }

@@ -3,10 +3,12 @@
 use clap::{Args, ValueEnum, value_parser};
 use serde::{Deserialize, Serialize};
 
+const DATA_NODES: u8 = 5;
+
 #[derive(Clone, Debug, Args, Serialize, Deserialize)]
 pub struct Settings {
-    /// Workloads that run side by side, separated by commas
-    #[arg(long = "workload", value_enum, value_delimiter = ',', default_values_t = Workload::value_variants().to_vec())]
+    /// Workloads that run side by side, separated by commas; `life` runs alone
+    #[arg(long = "workload", value_enum, value_delimiter = ',', default_values_t = Workload::side_by_side())]
     pub workloads: Vec<Workload>,
     /// Faults that take turns, separated by commas
     #[arg(long = "nemesis", value_enum, value_delimiter = ',', default_values_t = Nemesis::value_variants().to_vec())]
@@ -23,6 +25,10 @@ pub struct Settings {
     /// Copies of each chunk
     #[arg(long, default_value_t = 2, value_parser = value_parser!(u8).range(1..=3))]
     pub copies: u8,
+    /// Data nodes beside the three access nodes
+    #[arg(long, default_value_t = DATA_NODES, value_parser = value_parser!(u8).range(3..=9))]
+    #[serde(default = "data_nodes")]
+    pub data_nodes: u8,
     /// Connect the nodes through TCP proxies even where network namespaces are allowed
     #[arg(long)]
     pub proxy: bool,
@@ -43,6 +49,8 @@ pub enum Workload {
     Moves,
     /// Transactions that append to lists and read them, checked for cycles
     Lists,
+    /// Months of an application beside a model, on nodes whose periods are cut to seconds
+    Life,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
@@ -79,7 +87,18 @@ pub enum Nemesis {
     SlowLink,
 }
 
+impl Workload {
+    /// All but `life`, which changes the nodes' configuration.
+    fn side_by_side() -> Vec<Self> {
+        Self::value_variants().iter().copied().filter(|workload| *workload != Self::Life).collect()
+    }
+}
+
 impl Settings {
+    pub fn is_life(&self) -> bool {
+        self.workloads.contains(&Workload::Life)
+    }
+
     /// The workloads that write rows.
     pub fn writing(&self) -> Vec<Workload> {
         let has = |workload: &Workload| self.workloads.contains(workload);
@@ -89,24 +108,37 @@ impl Settings {
 
     /// The command that repeats the run.
     pub fn command(&self) -> String {
-        let Self { workloads, nemeses, minutes, seed, rate, copies, proxy, set } = self;
-        let lists = [("workload", names(workloads)), ("nemesis", names(nemeses))];
+        let Self { workloads, nemeses, minutes, seed, rate, copies, data_nodes, proxy, set } = self;
         let mut words = vec!["jepsen run".to_owned()];
-        words.extend(lists.iter().filter(|(_, list)| list != "all").map(|(flag, list)| format!("--{flag} {list}")));
+        words.extend((*workloads != Workload::side_by_side()).then(|| format!("--workload {}", names(workloads))));
+        match names(nemeses).as_str() {
+            "all" => {}
+            "none" => words.push("--no-faults".to_owned()),
+            list => words.push(format!("--nemesis {list}")),
+        }
         words.push(format!("--minutes {minutes} --seed {seed} --rate {rate} --copies {copies}"));
+        words.extend((*data_nodes != DATA_NODES).then(|| format!("--data-nodes {data_nodes}")));
         words.extend(proxy.then(|| "--proxy".to_owned()));
         words.extend(set.iter().map(|pair| format!("--set {pair}")));
         words.join(" ")
     }
 }
 
-/// Values as the command line spells them, or `all`.
+/// Values as the command line spells them, or `all`, or `none`.
 pub fn names<T: ValueEnum + PartialEq>(values: &[T]) -> String {
     if values == T::value_variants() {
         return "all".to_owned();
     }
+    if values.is_empty() {
+        return "none".to_owned();
+    }
     let names = values.iter().filter_map(T::to_possible_value).map(|value| value.get_name().to_owned());
     names.collect::<Vec<_>>().join(",")
+}
+
+/// The size of the cluster in a history that does not name it.
+fn data_nodes() -> u8 {
+    DATA_NODES
 }
 
 fn parse_minutes(text: &str) -> Result<f64, &'static str> {

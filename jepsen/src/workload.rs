@@ -6,6 +6,7 @@ mod statements;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
+use std::rc::Rc;
 use std::time::Duration;
 
 use futures::future::join_all;
@@ -17,6 +18,7 @@ use tokio::time::{Instant, sleep, sleep_until, timeout};
 use crate::Error;
 use crate::history::{ACCOUNTS, Call, Operation, Outcome, REGISTERS};
 use crate::lab::{Session, eventually};
+use crate::life::Life;
 use crate::settings::{Settings, Workload};
 use statements::Attempt;
 
@@ -41,6 +43,8 @@ const MOVES: &str = "
     ORDER BY length(chunk_name) DESC, chunk_name DESC LIMIT 8";
 
 pub struct Clients {
+    /// A life has clients of its own. Its writes count here as those of any workload.
+    pub life: Option<Rc<Life>>,
     settings: Settings,
     gateways: Vec<SocketAddr>,
     started: Instant,
@@ -60,7 +64,15 @@ impl Clients {
             }
         }
         let (operations, ids, is_stopped) = Default::default();
-        Ok(Self { settings: settings.clone(), gateways, started: Instant::now(), operations, ids, is_stopped })
+        Ok(Self {
+            life: None,
+            settings: settings.clone(),
+            gateways,
+            started: Instant::now(),
+            operations,
+            ids,
+            is_stopped,
+        })
     }
 
     pub fn now_us(&self) -> u64 {
@@ -86,6 +98,9 @@ impl Clients {
     /// Waits until each workload has made a write that began at or after a time.
     pub async fn wait_for_writes(&self, since_us: u64) -> Result<(), Error> {
         let ask = async || {
+            if self.life.as_ref().is_some_and(|life| !life.has_written(since_us)) {
+                return Err("life makes none".into());
+            }
             let operations = self.operations.borrow();
             let recent = operations.iter().rev().take_while(|operation| operation.end_us >= since_us);
             let has_written =
@@ -155,6 +170,7 @@ impl Clients {
             }
             Workload::Bank if random.random_bool(FULL_READS) => Call::Audit,
             Workload::Bank => Call::ReadBalances,
+            Workload::Life => return None,
             Workload::Moves => pick_move(session, random).await?,
             Workload::Lists => lists::pick(id, writes, random),
         })

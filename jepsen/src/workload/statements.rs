@@ -35,12 +35,12 @@ pub fn setup(workload: Workload, copies: u8) -> Vec<String> {
             let accounts = hypertable("accounts", "balance bigint", ACCOUNTS, OPENING_BALANCE);
             [accounts, hypertable("transfers", "amount bigint", 0, 0)].concat()
         }
-        Workload::Moves => Vec::new(),
         Workload::Lists => {
             let plain =
                 format!("CREATE TABLE {} (time timestamptz, key bigint, {})", lists::PLAIN_TABLE, lists::COLUMNS);
             [hypertable(lists::HYPERTABLE, lists::COLUMNS, 0, 0), vec![plain]].concat()
         }
+        Workload::Moves | Workload::Life => Vec::new(),
     }
 }
 

@@ -1,0 +1,212 @@
+//! The workload `life`: what an application does for months, on nodes whose periods are cut to seconds.
+//!
+//! Its `clients` run each `script` on the tables of the `schema` and on a `model`, and `checks` compare the two all the
+//! time. No history is kept, only a `summary`, with the runs of background `tasks` and samples to judge `growth`.
+//!
+//! Modules in order; each uses only those before it.
+
+mod schema;
+mod model;
+mod script;
+mod growth;
+mod tasks;
+mod summary;
+mod calls;
+mod application;
+mod checks;
+mod clients;
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use futures::future::join_all;
+use rand::SeedableRng;
+use rand_chacha::ChaCha8Rng;
+use tokio::time::{Instant, sleep, timeout};
+
+use crate::Error;
+use crate::lab::{Lab, PATIENCE, Roster, Session, eventually};
+use crate::settings::Settings;
+use application::{Application, Connection, TENANTS};
+use clients::set_available;
+pub use growth::RESOURCES;
+use growth::Sample;
+pub use model::Anomaly;
+pub use schema::periods;
+pub use summary::Summary;
+use tasks::Tasks;
+
+const READERS: usize = 2;
+/// Samples of each node in a run of the planned length, at most one a second.
+const SAMPLES: f64 = 600.0;
+const LOOK_PAUSE: Duration = Duration::from_millis(250);
+
+pub struct Life {
+    application: Application,
+    tasks: RefCell<Tasks>,
+    roster: Roster,
+    /// Data nodes that hand their chunks over in turn. Under faults, primaries change without that.
+    handing_over: Vec<String>,
+    settings: Settings,
+}
+
+impl Life {
+    /// Creates the tables and policies.
+    pub async fn create(settings: &Settings, lab: &Lab) -> Result<Self, Error> {
+        let session = Session::open(lab.gateways()[0]).await?;
+        for statement in schema::tables(TENANTS, settings.copies) {
+            timeout(PATIENCE, calls::query(&session, &statement)).await??;
+        }
+        let mut policies = BTreeMap::new();
+        for (name, statement) in schema::policies() {
+            let job = timeout(PATIENCE, calls::query(&session, &statement)).await??.concat().concat();
+            // By default, a policy that a fault has hit waits for minutes.
+            let retry = format!("SELECT alter_job({job}, retry_period => INTERVAL '1 second')");
+            timeout(PATIENCE, calls::query(&session, &retry)).await??;
+            policies.insert(job, name);
+        }
+        let hands_over = settings.nemeses.is_empty() && settings.copies > 1 && settings.data_nodes > settings.copies;
+        Ok(Self {
+            application: Application::new(lab.gateways()),
+            tasks: RefCell::new(Tasks::new(policies)),
+            roster: lab.roster(),
+            handing_over: if hands_over { data_nodes(lab) } else { Vec::new() },
+            settings: settings.clone(),
+        })
+    }
+
+    /// Runs all clients until they are stopped.
+    pub async fn run(&self) {
+        let (application, writer_count) = (&self.application, self.application.tenants.len());
+        let pause = Duration::from_secs(writer_count as u64) / self.settings.rate;
+        let random = |stream: usize| {
+            let mut random = ChaCha8Rng::seed_from_u64(self.settings.seed);
+            random.set_stream(1 + stream as u64);
+            random
+        };
+        tokio::join!(
+            join_all((0..writer_count).map(|number| application.write_on(number, random(number), pause))),
+            join_all((0..READERS).map(|number| application.read_on(number, random(writer_count + number), pause))),
+            application.tick_on(),
+            application.operate_on(&self.handing_over),
+            self.sample_on(),
+        );
+    }
+
+    pub fn stop(&self) {
+        self.application.is_stopped.set(true);
+    }
+
+    /// Whether a transaction was acknowledged that began at or after a time.
+    pub fn has_written(&self, since_us: u64) -> bool {
+        self.application.progress_us.get().is_some_and(|(start_us, _)| start_us >= since_us)
+    }
+
+    /// Returns at the first finding. The models are wrong from then on, so a longer run would only hide its cause.
+    pub async fn wait_for_finding(&self) {
+        while self.application.summary.borrow().findings.is_empty() {
+            sleep(LOOK_PAUSE).await;
+        }
+    }
+
+    /// Waits until the run's time is up, and on a slow machine a while longer for what has not happened yet.
+    pub async fn wait_for_end(&self) -> Result<(), Error> {
+        while self.application.seconds() < self.settings.minutes * 60.0 {
+            let now_us = self.application.now_us();
+            eventually(
+                "writes",
+                async || if self.has_written(now_us) { Ok(()) } else { Err("life makes none".into()) },
+            )
+            .await?;
+        }
+        let deadline = Instant::now() + PATIENCE;
+        while Instant::now() < deadline {
+            self.count_tasks()?;
+            if self.application.summary.borrow().omissions().is_empty() {
+                break;
+            }
+            sleep(LOOK_PAUSE).await;
+        }
+        Ok(())
+    }
+
+    /// Checks everything on each copy, once the last deletions are purged. The clients have stopped.
+    pub async fn check_copies(&self, lab: &mut Lab) -> Result<(), Error> {
+        let (application, connection) = (&self.application, &mut Connection::new(0));
+        let purged = Instant::now() + 2 * schema::HISTORY + Duration::from_secs(1);
+        lab.wait_whole().await?;
+        let resolutions = application.tenants.iter().enumerate().map(|(number, tenant)| {
+            let mut connection = Connection::new(number);
+            eventually("an outcome", async move || Ok(application.resolve(&mut connection, tenant).await?))
+        });
+        join_all(resolutions).await.into_iter().collect::<Result<(), Error>>()?;
+        eventually("the last refresh", async || Ok(application.refresh(connection).await?)).await?;
+        tokio::time::sleep_until(purged).await;
+        let nodes = data_nodes(lab);
+        for node in &nodes {
+            let check = async || self.check_copies_on(connection, node, &nodes).await;
+            let copies = eventually(&format!("the copies on {node}"), check).await?;
+            application.summary.borrow_mut().copies_read += copies;
+        }
+        Ok(())
+    }
+
+    pub fn finish(&self) -> Result<Summary, Error> {
+        self.count_tasks()?;
+        let has_damage = self.tasks.borrow().damaged > 0;
+        self.application.report(has_damage.then(|| (Anomaly::UnexpectedError, "the scrub found damage".to_owned())));
+        Ok(self.application.summary.take())
+    }
+
+    /// Only primaries answer reads, so the node is made the primary of all its chunks. Returns their number.
+    async fn check_copies_on(&self, connection: &mut Connection, node: &str, nodes: &[String]) -> Result<u64, Error> {
+        let application = &self.application;
+        application.execute(connection, "handover", &set_available(node, true)).await?;
+        for other in nodes.iter().filter(|other| *other != node) {
+            application.execute(connection, "handover", &set_available(other, false)).await?;
+        }
+        eventually("its chunks", async || self.count_led(node).await).await?;
+        for tenant in &application.tenants {
+            application.check_rows(connection, tenant).await?;
+            application.check_aggregates(connection, tenant).await?;
+        }
+        application.check_constraints(connection).await?;
+        self.count_led(node).await
+    }
+
+    /// The number of a node's copies. Fails unless it leads all of them.
+    async fn count_led(&self, node: &str) -> Result<u64, Error> {
+        let query = format!("SELECT primary_node FROM meridian_information.placement WHERE '{node}' = ANY (in_sync)");
+        let primaries = Session::open(self.application.gateways[0]).await?.texts(&query).await?.concat();
+        match primaries.iter().find(|primary| *primary != node) {
+            Some(other) => Err(format!("{other} leads one of them").into()),
+            None => Ok(primaries.len() as u64),
+        }
+    }
+
+    async fn sample_on(&self) {
+        let (application, pause_seconds) = (&self.application, (self.settings.minutes * 60.0 / SAMPLES).max(1.0));
+        while !application.is_stopped.get() {
+            let now = application.seconds();
+            for (name, node) in self.roster.borrow().iter() {
+                let sample = node.process.and_then(|process| Sample::take(now, process, &node.data_dir));
+                application.summary.borrow_mut().samples.entry(name.clone()).or_default().extend(sample);
+            }
+            while application.seconds() < now + pause_seconds && !application.is_stopped.get() {
+                sleep(LOOK_PAUSE).await;
+            }
+        }
+    }
+
+    fn count_tasks(&self) -> Result<(), Error> {
+        let mut tasks = self.tasks.borrow_mut();
+        self.roster.borrow().values().try_for_each(|node| tasks.read(node.log.clone()))?;
+        self.application.summary.borrow_mut().tasks.clone_from(&tasks.counts);
+        Ok(())
+    }
+}
+
+fn data_nodes(lab: &Lab) -> Vec<String> {
+    lab.data_nodes().into_iter().map(|node| lab.name(node).to_owned()).collect()
+}

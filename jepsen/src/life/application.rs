@@ -1,0 +1,120 @@
+//! What the clients of a life share: the models, the clock and the summary.
+
+use std::cell::{Cell, RefCell};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use tokio::time::{Instant, sleep, timeout};
+
+use super::calls::{Failure, outcome};
+use super::model::{Anomaly, Finding, Model, Row, Table};
+use super::schema::{DEVICES_PER_TENANT, FIRST_TICK, KEPT_TICKS};
+use super::summary::Summary;
+use crate::lab::{PATIENCE, Session};
+
+pub const TENANTS: i64 = 4;
+const RECONNECT_PAUSE: Duration = Duration::from_millis(100);
+/// Shortest time without a transaction that the summary lists.
+const GAP_MIN_US: u64 = 1_000_000;
+
+pub struct Application {
+    pub gateways: Vec<SocketAddr>,
+    pub tenants: Vec<Tenant>,
+    /// Raised before the table `clock` is, so no policy has seen a later time.
+    pub tick: Cell<i64>,
+    pub summary: RefCell<Summary>,
+    pub is_stopped: Cell<bool>,
+    /// The start and the end of the last acknowledged transaction.
+    pub progress_us: Cell<Option<(u64, u64)>>,
+    started: Instant,
+}
+
+pub struct Tenant {
+    pub first_device: i64,
+    pub model: RefCell<Model>,
+    /// Whether the model's pending write is a transaction.
+    pub is_in_transaction: Cell<bool>,
+}
+
+/// A client's connection. After an error it goes to the next access node, which rolls back an open transaction.
+pub struct Connection {
+    gateway: usize,
+    session: Option<Session>,
+}
+
+impl Application {
+    pub fn new(gateways: Vec<SocketAddr>) -> Self {
+        let tenant = |number: i64| {
+            let first_device = number * DEVICES_PER_TENANT;
+            let model = Model::new(vec![Row { table: Table::Tenants, device: first_device, time: 0, value: 0 }]);
+            Tenant { first_device, model: RefCell::new(model), is_in_transaction: Cell::new(false) }
+        };
+        let (summary, is_stopped, progress_us) = Default::default();
+        let (tenants, tick) = ((0..TENANTS).map(tenant).collect(), Cell::new(FIRST_TICK));
+        Self { gateways, tenants, tick, summary, is_stopped, progress_us, started: Instant::now() }
+    }
+
+    pub fn now_us(&self) -> u64 {
+        self.started.elapsed().as_micros() as u64
+    }
+
+    pub fn seconds(&self) -> f64 {
+        self.started.elapsed().as_secs_f64()
+    }
+
+    /// The first time whose readings no policy can have dropped yet.
+    pub fn kept_from(&self) -> i64 {
+        self.tick.get() - KEPT_TICKS
+    }
+
+    pub fn report(&self, findings: impl IntoIterator<Item = Finding>) {
+        findings.into_iter().for_each(|finding| self.summary.borrow_mut().add(finding, self.seconds()));
+    }
+
+    pub fn note_progress(&self, start_us: u64) {
+        let now_us = self.now_us();
+        let (last_start_us, last_end_us) = self.progress_us.get().unwrap_or_default();
+        self.progress_us.set(Some((start_us.max(last_start_us), now_us)));
+        if now_us - last_end_us >= GAP_MIN_US {
+            self.summary.borrow_mut().gaps_us.push((now_us, now_us - last_end_us));
+        }
+    }
+
+    /// Makes a call and counts it. A call is never given up early: it could then take effect at any later time.
+    pub async fn call<T>(
+        &self,
+        connection: &mut Connection,
+        kind: &str,
+        call: impl AsyncFnOnce(&Session) -> Result<T, Failure>,
+    ) -> Result<T, Failure> {
+        let session = match connection.session.take().filter(|session| !session.client.is_closed()) {
+            Some(session) => session,
+            None => self.connect(connection).await?,
+        };
+        let silence = |_| Failure { is_unknown: true, ..Failure::new("timeout", format!("no answer in {PATIENCE:?}")) };
+        let result = timeout(PATIENCE, call(&session)).await.map_err(silence).and_then(|result| result);
+        self.count(kind, result.as_ref().err());
+        connection.session = result.is_ok().then_some(session);
+        result
+    }
+
+    async fn connect(&self, connection: &mut Connection) -> Result<Session, Failure> {
+        sleep(RECONNECT_PAUSE).await;
+        connection.gateway = (connection.gateway + 1) % self.gateways.len();
+        Session::open(self.gateways[connection.gateway]).await.map_err(|error| Failure::new("08001", error.to_string()))
+    }
+
+    fn count(&self, kind: &str, failure: Option<&Failure>) {
+        self.summary.borrow_mut().calls.entry(kind.to_owned()).or_default()[outcome(failure)] += 1;
+        let Some(failure) = failure else { return };
+        self.summary.borrow_mut().errors.entry(failure.code.clone()).or_insert((0, failure.message.clone())).0 += 1;
+        self.report((!failure.is_expected()).then(|| (Anomaly::UnexpectedError, format!("{kind}: {failure}"))));
+    }
+}
+
+impl Connection {
+    /// Connections with different numbers begin at different access nodes.
+    pub fn new(number: usize) -> Self {
+        Self { gateway: number, session: None }
+    }
+}

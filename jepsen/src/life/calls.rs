@@ -1,0 +1,120 @@
+//! Calls to the cluster, and what their errors mean.
+
+use std::fmt::{self, Display, Formatter};
+
+use bytes::Bytes;
+use futures::SinkExt;
+
+use super::model::{Row, Table};
+use super::schema::DEVICES_PER_TENANT;
+use super::script::Step;
+use crate::lab::Session;
+
+/// SQLSTATEs after which nothing was applied: those of R25, of a deadlock, a lock's timeout and an old snapshot.
+const NOT_APPLIED: [&str; 6] = ["40001", "53", "57P0", "40P01", "55P03", "72000"];
+/// The code of a connection that broke.
+const BROKEN: &str = "driver";
+
+#[derive(Debug)]
+pub struct Failure {
+    /// The SQLSTATE, or a word if the server sent none.
+    pub code: String,
+    pub message: String,
+    /// Whether a write may have been applied all the same.
+    pub is_unknown: bool,
+}
+
+impl Failure {
+    pub fn new(code: &str, message: String) -> Self {
+        Self { code: code.to_owned(), message, is_unknown: false }
+    }
+
+    /// Whether faults and concurrent statements explain the error.
+    pub fn is_expected(&self) -> bool {
+        self.is_surely_not_applied() || self.code.starts_with("08") || self.code == BROKEN
+    }
+
+    fn is_surely_not_applied(&self) -> bool {
+        NOT_APPLIED.iter().any(|code| self.code.starts_with(code))
+    }
+}
+
+/// The place of a call's outcome among acknowledged, failed and unknown.
+pub fn outcome(failure: Option<&Failure>) -> usize {
+    failure.map_or(0, |failure| 1 + usize::from(failure.is_unknown))
+}
+
+/// Runs the steps of a write. Only the last one commits.
+pub async fn write(session: &Session, steps: &[Step]) -> Result<(), Failure> {
+    for (number, step) in (1..).zip(steps) {
+        run(session, step).await.map_err(|failure| Failure {
+            is_unknown: number == steps.len() && !failure.is_surely_not_applied(),
+            ..failure
+        })?;
+    }
+    Ok(())
+}
+
+async fn run(session: &Session, step: &Step) -> Result<(), Failure> {
+    match step {
+        Step::Run(statement) => query(session, statement).await.map(drop),
+        Step::Copy { statement, lines } => {
+            let mut sink = std::pin::pin!(session.client.copy_in(statement).await?);
+            sink.send(Bytes::from(lines.clone())).await?;
+            Ok(sink.finish().await.map(drop)?)
+        }
+        Step::Refused { statement, code } => match query(session, statement).await {
+            Ok(_) => Err(Failure::new("accepted", format!("`{statement}` must fail with {code}"))),
+            Err(failure) if failure.code == *code => Ok(()),
+            Err(failure) => Err(failure),
+        },
+    }
+}
+
+/// The rows of a statement. An unexpected error names the statement.
+pub async fn query(session: &Session, statement: &str) -> Result<Vec<Vec<String>>, Failure> {
+    session.texts(statement).await.map_err(|error| {
+        let mut failure = Failure::from(error);
+        if !failure.is_expected() {
+            failure.message += &format!(", in `{:.120}`", statement.split_whitespace().collect::<Vec<_>>().join(" "));
+        }
+        failure
+    })
+}
+
+/// All rows of a tenant, from one snapshot.
+pub async fn read_rows(session: &Session, first_device: i64) -> Result<Vec<Row>, Failure> {
+    let parts = Table::ALL.map(|table| {
+        let (time, own) = (if table.has_time() { "time" } else { "0" }, owned("device", first_device));
+        format!("SELECT {}, device, {time} AS time, value FROM {table} WHERE {own}", table as usize)
+    });
+    let parse = |texts: &[String]| {
+        let number = |column: usize| texts.get(column)?.parse::<i64>().ok();
+        let table = *Table::ALL.get(usize::try_from(number(0)?).ok()?)?;
+        Some(Row { table, device: number(1)?, time: number(2)?, value: number(3)? })
+    };
+    let rows = query(session, &parts.join(" UNION ALL ")).await?;
+    rows.iter().map(|texts| parse(texts).ok_or_else(|| Failure::new("unreadable", format!("{texts:?}")))).collect()
+}
+
+/// The condition that a column holds a device number of a tenant.
+pub fn owned(column: &str, first_device: i64) -> String {
+    format!("{column} >= {first_device} AND {column} < {}", first_device + DEVICES_PER_TENANT)
+}
+
+impl From<tokio_postgres::Error> for Failure {
+    fn from(error: tokio_postgres::Error) -> Self {
+        match error.as_db_error() {
+            Some(error) => Self::new(error.code().code(), error.message().to_owned()),
+            None => Self::new(BROKEN, error.to_string()),
+        }
+    }
+}
+
+impl Display for Failure {
+    fn fmt(&self, f: &mut Formatter) -> fmt::Result {
+        write!(f, "{}: {}", self.code, self.message)
+    }
+}
+
+impl std::error::Error for Failure {}

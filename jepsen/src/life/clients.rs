@@ -1,0 +1,160 @@
+//! The clients of a life: a writer for each tenant, readers, the clock, and an operator.
+//!
+//! A failed call is counted where it is made. Its client just goes on.
+
+use std::time::Duration;
+
+use rand::Rng;
+use rand_chacha::ChaCha8Rng;
+use tokio::time::{Instant, sleep, sleep_until};
+
+use super::application::{Application, Connection, Tenant};
+use super::calls::{self, Failure, outcome, query};
+use super::model::{Anomaly, Table};
+use super::script::{self, Script};
+use crate::lab::Session;
+
+/// The share of a writer's turns in which it checks the aggregates, and of a reader's for the constraints.
+const DEAR_CHECKS: f64 = 0.05;
+const TICK: Duration = Duration::from_secs(1);
+/// Pause between two chores. Each change of columns purges its table, so the purge by age needs time between them.
+const CHORE_PAUSE: Duration = Duration::from_secs(2);
+/// Time for which a data node leads no chunk, so that readers see the other copies.
+const HANDOVER: Duration = Duration::from_secs(4);
+
+impl Application {
+    pub async fn write_on(&self, number: usize, mut random: ChaCha8Rng, pause: Duration) {
+        let (tenant, connection) = (&self.tenants[number], &mut Connection::new(number));
+        while !self.is_stopped.get() {
+            let next = Instant::now() + pause.mul_f64(random.random_range(0.0..2.0));
+            if tenant.model.borrow().pending().is_some() {
+                _ = self.resolve(connection, tenant).await;
+            } else if !random.random_bool(DEAR_CHECKS) {
+                let script =
+                    script::draw(&mut random, tenant.first_device, self.tick.get(), tenant.model.borrow().current());
+                self.write(connection, tenant, script).await;
+            } else if self.refresh(connection).await.is_ok() {
+                _ = self.check_aggregates(connection, tenant).await;
+            }
+            sleep_until(next).await;
+        }
+    }
+
+    pub async fn read_on(&self, number: usize, mut random: ChaCha8Rng, pause: Duration) {
+        let connection = &mut Connection::new(number);
+        while !self.is_stopped.get() {
+            let next = Instant::now() + pause.mul_f64(random.random_range(0.0..2.0));
+            _ = if random.random_bool(DEAR_CHECKS) {
+                self.check_constraints(connection).await
+            } else {
+                self.check_rows(connection, &self.tenants[random.random_range(0..self.tenants.len())]).await
+            };
+            sleep_until(next).await;
+        }
+    }
+
+    pub async fn tick_on(&self) {
+        let connection = &mut Connection::new(0);
+        while !self.is_stopped.get() {
+            let next = Instant::now() + TICK;
+            self.tick.set(self.tick.get() + 1);
+            _ = self.execute(connection, "tick", &format!("UPDATE clock SET tick = {}", self.tick.get())).await;
+            sleep_until(next).await;
+        }
+    }
+
+    /// Does an operator's chores in turn. `data_nodes` take turns in handing their chunks over.
+    pub async fn operate_on(&self, data_nodes: &[String]) {
+        let connection = &mut Connection::new(1);
+        for (round, table) in [Table::Devices, Table::Readings, Table::Events].into_iter().cycle().enumerate() {
+            for chore in 0..5 {
+                sleep(CHORE_PAUSE).await;
+                _ = match chore {
+                    _ if self.is_stopped.get() => return,
+                    0 => self.add_column(connection, table, round % 2 == 1).await,
+                    1 => self.execute(connection, "decompression", DECOMPRESS).await,
+                    2 => self.execute(connection, "ALTER TABLE", &drop_column(table)).await,
+                    3 => self.check_jobs(connection).await,
+                    _ if data_nodes.is_empty() => Ok(()),
+                    _ => self.hand_over(connection, &data_nodes[round % data_nodes.len()]).await,
+                };
+            }
+        }
+    }
+
+    pub async fn execute(&self, connection: &mut Connection, kind: &str, statement: &str) -> Result<(), Failure> {
+        self.call(connection, kind, async |session: &Session| query(session, statement).await.map(drop)).await
+    }
+
+    /// The outcome of an unknown write stays pending in the model.
+    async fn write(&self, connection: &mut Connection, tenant: &Tenant, Script { kind, steps, after }: Script) {
+        let start_us = self.now_us();
+        tenant.model.borrow_mut().start_write(after);
+        tenant.is_in_transaction.set(steps.len() > 1);
+        let result = self.call(connection, kind, async |session: &Session| calls::write(session, &steps).await).await;
+        self.summary.borrow_mut().writes[outcome(result.as_ref().err())] += 1;
+        match result {
+            Err(failure) if failure.is_unknown => {}
+            Err(_) => tenant.model.borrow_mut().finish_write(false),
+            Ok(()) => {
+                tenant.model.borrow_mut().finish_write(true);
+                if kind == "transaction" {
+                    self.note_progress(start_us);
+                }
+            }
+        }
+    }
+
+    /// A default and a new type each rewrite all rows. The transaction begins anew after any earlier outcome.
+    async fn add_column(&self, connection: &mut Connection, table: Table, has_default: bool) -> Result<(), Failure> {
+        let (default, value) = if has_default { ("DEFAULT 7", "7") } else { ("", "NULL") };
+        let migrate = async |session: &Session| {
+            query(session, &format!("BEGIN; {}", drop_column(table))).await?;
+            query(session, &format!("ALTER TABLE {table} ADD COLUMN extra int {default}")).await?;
+            if has_default {
+                query(session, &format!("ALTER TABLE {table} ALTER COLUMN extra TYPE bigint")).await?;
+            }
+            query(session, "COMMIT").await
+        };
+        self.call(connection, "ALTER TABLE", migrate).await?;
+        let wrong = format!("SELECT device, extra FROM {table} WHERE extra IS DISTINCT FROM {value}");
+        let rows =
+            self.call(connection, "check of a new column", async |session: &Session| query(session, &wrong).await);
+        let finding = |row: Vec<String>| (Anomaly::Changed, format!("{table} (device, extra) = ({})", row.join(", ")));
+        self.report(rows.await?.into_iter().map(finding));
+        Ok(())
+    }
+
+    /// Policies may fail as the clients' calls may, and with 57014 if their run was given to another node.
+    async fn check_jobs(&self, connection: &mut Connection) -> Result<(), Failure> {
+        let errors =
+            "SELECT sqlerrcode, err_message FROM timescaledb_information.job_errors WHERE sqlerrcode <> '57014'";
+        let rows =
+            self.call(connection, "check of jobs", async |session: &Session| query(session, errors).await).await?;
+        let failures = rows.iter().map(|row| Failure::new(&row[0], row[1].clone()));
+        let unexpected = failures.filter(|failure| !failure.is_expected());
+        self.report(unexpected.map(|failure| (Anomaly::UnexpectedError, format!("a policy: {failure}"))));
+        Ok(())
+    }
+
+    async fn hand_over(&self, connection: &mut Connection, node: &str) -> Result<(), Failure> {
+        _ = self.execute(connection, "handover", &set_available(node, false)).await;
+        sleep(HANDOVER).await;
+        while self.execute(connection, "handover", &set_available(node, true)).await.is_err() && !self.is_stopped.get()
+        {
+        }
+        Ok(())
+    }
+}
+
+/// The compression policy undoes this.
+const DECOMPRESS: &str = "SELECT decompress_chunk(c, true) FROM show_chunks('events', older_than => 8) c";
+
+fn drop_column(table: Table) -> String {
+    format!("ALTER TABLE {table} DROP COLUMN IF EXISTS extra")
+}
+
+/// A node that is not available leads only chunks without an available copy.
+pub fn set_available(node: &str, is_available: bool) -> String {
+    format!("SELECT alter_data_node('{node}', available => {is_available})")
+}

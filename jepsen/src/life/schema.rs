@@ -1,0 +1,152 @@
+//! The application's tables, aggregates and policies, and the periods of its nodes.
+//!
+//! Times are ticks of the table `clock`, about one a second. Policies read that table, so a node's wrong clock cannot
+//! make them drop rows that the model still expects.
+
+use std::time::Duration;
+
+pub const FIRST_TICK: i64 = 1000;
+/// Ticks back from now for which readings are written. Most of them lie in compressed chunks.
+pub const WRITTEN_TICKS: i64 = 20;
+/// Ticks after which the retention policy may drop a reading.
+pub const KEPT_TICKS: i64 = 24;
+/// Events have the times from 0 to this one, in two chunk intervals, and are never dropped.
+pub const EVENT_TICKS: i64 = 16;
+/// The width of the widest bucket, and the chunk interval.
+pub const BUCKET_TICKS: i64 = 8;
+/// A tenant owns this many device numbers, from its own number times as much.
+pub const DEVICES_PER_TENANT: i64 = 100;
+/// How long the nodes keep deleted rows. A purge follows a deletion after once to twice this time.
+pub const HISTORY: Duration = Duration::from_secs(2);
+
+/// Configuration keys that cut every period of a node to seconds, and let it log each run of a task. A large cache
+/// would fill so slowly that it looks like a leak.
+pub fn periods() -> Vec<String> {
+    let history = format!("data.history={}ms", HISTORY.as_millis());
+    let others = [
+        "data.flush_after=500ms",
+        "data.scrub_pause=5s",
+        "data.page_cache=2MiB",
+        "cluster.image_every=50",
+        "cluster.repair_after=10s",
+        "log.format=json",
+        "log.filter=info,openraft=warn,meridian_engine::shard=debug,meridian_engine::wal=debug",
+    ];
+    others.map(str::to_owned).into_iter().chain([history]).collect()
+}
+
+/// A continuous aggregate with the columns (bucket, subject, n, total). A subject is a device number.
+pub struct Aggregate {
+    pub name: &'static str,
+    /// The aggregate's rows, computed from the raw ones.
+    pub query: &'static str,
+    /// The definition of an aggregate that reads another one.
+    stacked: Option<&'static str>,
+    /// Whether its old buckets and their raw rows are dropped.
+    pub expires: bool,
+}
+
+/// Each aggregate stands after its source.
+pub const AGGREGATES: [Aggregate; 3] = [
+    Aggregate {
+        name: "by_device",
+        query: "SELECT time_bucket(4, time) AS bucket, device AS subject, count(*) AS n, sum(value) AS total
+                FROM readings GROUP BY 1, 2",
+        stacked: None,
+        expires: true,
+    },
+    Aggregate {
+        name: "by_pair",
+        query: "SELECT time_bucket(8, time) AS bucket, device / 2 * 2 AS subject, count(*) AS n, sum(value) AS total
+                FROM readings GROUP BY 1, 2",
+        stacked: Some(
+            "SELECT time_bucket(8, bucket) AS bucket, subject / 2 * 2 AS subject, sum(n) AS n, sum(total) AS total
+             FROM by_device GROUP BY 1, 2",
+        ),
+        expires: true,
+    },
+    Aggregate {
+        name: "event_totals",
+        query: "SELECT time_bucket(2, time) AS bucket, device AS subject, count(*) AS n, sum(value) AS total
+                FROM events GROUP BY 1, 2",
+        stacked: None,
+        expires: false,
+    },
+];
+
+/// Queries for rows that must not exist, each with what such a row means.
+pub const CONSTRAINTS: [(&str, &str); 6] = [
+    ("a key of devices is there twice", "SELECT device FROM devices GROUP BY 1 HAVING count(*) > 1"),
+    ("a sequence gave a value twice", "SELECT serial FROM devices GROUP BY 1 HAVING count(*) > 1"),
+    ("a key of readings is there twice", "SELECT device, time FROM readings GROUP BY 1, 2 HAVING count(*) > 1"),
+    (
+        "a reading has no device",
+        "SELECT device, time FROM readings r WHERE NOT EXISTS (SELECT 1 FROM devices d WHERE d.device = r.device)",
+    ),
+    (
+        "a note is not its device's",
+        "SELECT device, time FROM (SELECT device, time, note FROM readings UNION ALL
+         SELECT device, time, note FROM events) r WHERE note IS DISTINCT FROM lpad(device::text, 60, 'x')",
+    ),
+    (
+        "the count of events differs from their rows",
+        "SELECT * FROM (SELECT count(*) AS n FROM events) a, (SELECT sum(length(note)) / 60 AS n FROM events) b
+         WHERE a.n <> b.n",
+    ),
+];
+
+/// The text column of a device's readings and events.
+pub fn note(device: i64) -> String {
+    format!("{device:x>60}")
+}
+
+/// The statements that create everything but the policies.
+pub fn tables(tenant_count: i64, copies: u8) -> Vec<String> {
+    let columns = "time bigint NOT NULL, value int NOT NULL CHECK (value >= 0), note text";
+    let mut statements = vec![
+        format!("CREATE TABLE clock AS SELECT {FIRST_TICK}::bigint AS tick"),
+        "CREATE FUNCTION current_tick() RETURNS bigint LANGUAGE sql STABLE AS 'SELECT max(tick) FROM clock'".to_owned(),
+        "CREATE TABLE tenants (device int PRIMARY KEY, value bigint NOT NULL)".to_owned(),
+        format!(
+            "INSERT INTO tenants SELECT (g - 1) * {DEVICES_PER_TENANT}, 0 FROM generate_series(1, {tenant_count}) g"
+        ),
+        "CREATE TABLE devices (device int PRIMARY KEY, value int NOT NULL, serial bigserial UNIQUE)".to_owned(),
+        format!(
+            "CREATE TABLE readings (device int REFERENCES devices ON DELETE CASCADE, {columns},
+             PRIMARY KEY (device, time))"
+        ),
+        format!("CREATE TABLE events (device int NOT NULL, {columns})"),
+    ];
+    for (table, slots) in [("readings", 4), ("events", 2)] {
+        statements.extend([
+            format!(
+                "SELECT create_hypertable('{table}', 'time', 'device', {slots},
+                 chunk_time_interval => {BUCKET_TICKS}, replication_factor => {copies})"
+            ),
+            format!("SELECT set_integer_now_func('{table}', 'current_tick')"),
+            format!("ALTER TABLE {table} SET (timescaledb.compress, timescaledb.compress_segmentby = 'device')"),
+        ]);
+    }
+    statements.extend(AGGREGATES.iter().map(|Aggregate { name, query, stacked, .. }| {
+        let options = "timescaledb.continuous, timescaledb.materialized_only = true";
+        format!("CREATE MATERIALIZED VIEW {name} WITH ({options}) AS {} WITH NO DATA", stacked.unwrap_or(query))
+    }));
+    statements
+}
+
+/// The name of each policy, and the query that adds it and returns its job.
+pub fn policies() -> Vec<(String, String)> {
+    let policy = |kind: &str, function: &str, table: &str, ticks: String| {
+        let call = format!("SELECT {function}('{table}', {ticks}, schedule_interval => INTERVAL '4 seconds')");
+        (format!("{kind} policy of {table}"), call)
+    };
+    let compression = |table| policy("compression", "add_compression_policy", table, "2".to_owned());
+    let retention = |table| policy("retention", "add_retention_policy", table, KEPT_TICKS.to_string());
+    let mut policies = vec![compression("readings"), compression("events"), retention("readings")];
+    for Aggregate { name, expires, .. } in AGGREGATES {
+        let start = if expires { WRITTEN_TICKS.to_string() } else { "NULL".to_owned() };
+        policies.push(policy("refresh", "add_continuous_aggregate_policy", name, format!("{start}, 1")));
+        policies.extend(expires.then(|| retention(name)));
+    }
+    policies
+}

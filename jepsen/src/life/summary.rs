@@ -1,0 +1,99 @@
+//! What a life leaves instead of a history: counts, findings and samples. It does not grow with the calls.
+
+use std::collections::BTreeMap;
+use std::path::Path;
+
+use serde::{Deserialize, Serialize};
+
+use super::growth::{RESOURCES, Sample, Trend, trend};
+use super::model::{Anomaly, Finding};
+use crate::Error;
+
+const FILE: &str = "life.json";
+/// Most findings of one kind that are kept. A lost chunk causes hundreds.
+const FINDINGS_MAX: usize = 10_000;
+/// Kinds of calls that must succeed at least once, or the run has not shown what it claims.
+const REQUIRED: [&str; 4] = ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"];
+
+#[derive(Default, Serialize, Deserialize)]
+pub struct Summary {
+    /// The numbers of acknowledged, failed and unknown calls of each kind.
+    pub calls: BTreeMap<String, [u64; 3]>,
+    /// The same numbers for all of the tenants' writes.
+    pub writes: [u64; 3],
+    /// For each SQLSTATE, its count and first message.
+    pub errors: BTreeMap<String, (u64, String)>,
+    /// For each anomaly and subject, the second at which it was first seen.
+    pub findings: BTreeMap<Anomaly, BTreeMap<String, f64>>,
+    /// Runs of each background task.
+    pub tasks: BTreeMap<String, u64>,
+    /// Copies of chunks that were read at the end.
+    pub copies_read: u64,
+    /// Times without an acknowledged transaction that lasted over a second: their ends and lengths, in microseconds.
+    pub gaps_us: Vec<(u64, u64)>,
+    /// By node.
+    pub samples: BTreeMap<String, Vec<Sample>>,
+}
+
+impl Summary {
+    pub fn read(folder: &Path) -> Result<Self, Error> {
+        let path = folder.join(FILE);
+        let bytes = std::fs::read(&path).map_err(|error| format!("could not read {}: {error}", path.display()))?;
+        Ok(serde_json::from_slice(&bytes).map_err(|error| format!("{} is no summary: {error}", path.display()))?)
+    }
+
+    pub fn write(&self, folder: &Path) -> Result<(), Error> {
+        Ok(std::fs::write(folder.join(FILE), serde_json::to_vec(self)?)?)
+    }
+
+    pub fn add(&mut self, (anomaly, subject): Finding, seconds: f64) {
+        let subjects = self.findings.entry(anomaly).or_default();
+        if subjects.len() < FINDINGS_MAX {
+            subjects.entry(subject).or_insert(seconds);
+        }
+    }
+
+    pub fn count(&self, anomaly: Anomaly) -> usize {
+        self.findings.get(&anomaly).map_or(0, BTreeMap::len)
+    }
+
+    /// The findings, the earliest first, and then all that grows.
+    pub fn violations(&self) -> Vec<String> {
+        let mut found = Vec::new();
+        for (anomaly, subjects) in &self.findings {
+            found.extend(subjects.iter().map(|(subject, at)| (*at, format!("{anomaly:?}: {subject}, at {at:.1} s"))));
+        }
+        found.sort_by(|one, other| one.0.total_cmp(&other.0));
+        let mut lines: Vec<String> = found.into_iter().map(|(_, line)| line).collect();
+        for (node, samples) in &self.samples {
+            for (index, resource) in RESOURCES.iter().enumerate() {
+                if let Trend::Grows { from, to } = trend(samples, index) {
+                    lines.push(format!("Growth: {} of {node}, steadily from {from:.0} to {to:.0}", resource.name));
+                }
+            }
+        }
+        lines
+    }
+
+    /// The background tasks that never ran, and the required calls that never succeeded.
+    pub fn omissions(&self) -> Vec<&str> {
+        let tasks = self.tasks.iter().filter(|(_, count)| **count == 0).map(|(task, _)| task.as_str());
+        let has_succeeded = |kind: &str| self.calls.get(kind).is_some_and(|counts| counts[0] > 0);
+        tasks.chain(REQUIRED.into_iter().filter(|kind| !has_succeeded(kind))).collect()
+    }
+
+    /// For each node, cells with the last and the greatest use of each resource, and its trend.
+    pub fn usage(&self) -> impl Iterator<Item = (&String, [String; 3])> {
+        let cell = |samples: &[Sample], resource: usize| {
+            let last = samples.last().map_or(0.0, |sample| sample.used[resource]);
+            let most = samples.iter().map(|sample| sample.used[resource]).fold(0.0, f64::max);
+            let trend = match trend(samples, resource) {
+                Trend::TooShort => "too short to tell",
+                Trend::Bounded => "bounded",
+                Trend::Grows { .. } => "GROWS",
+            };
+            format!("{last:.0}, at most {most:.0}: {trend}")
+        };
+        self.samples.iter().map(move |(node, samples)| (node, std::array::from_fn(|resource| cell(samples, resource))))
+    }
+}

@@ -1,0 +1,77 @@
+//! Counts the runs of background tasks in the nodes' logs, which outlast restarts. A run logs the field `task`.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Seek, SeekFrom};
+use std::path::PathBuf;
+
+use serde::Deserialize;
+
+/// Tasks that must run beside the policies.
+const REQUIRED: [&str; 8] =
+    ["flush", "compaction", "compression", "purge", "scrub", "log recycling", "catalog image", "chunk removal"];
+
+pub struct Tasks {
+    /// Runs by task. A task that must run has an entry from the start.
+    pub counts: BTreeMap<String, u64>,
+    /// The damaged chunks that all passes of the scrub have met.
+    pub damaged: u64,
+    /// The names of the policies by their jobs.
+    policies: BTreeMap<String, String>,
+    read_bytes: BTreeMap<PathBuf, u64>,
+}
+
+#[derive(Deserialize)]
+struct Event {
+    task: String,
+    job: Option<String>,
+    #[serde(default)]
+    damaged: u64,
+}
+
+impl Tasks {
+    pub fn new(policies: BTreeMap<String, String>) -> Self {
+        let names = REQUIRED.map(str::to_owned).into_iter().chain(policies.values().cloned());
+        Self { counts: names.map(|name| (name, 0)).collect(), damaged: 0, policies, read_bytes: BTreeMap::new() }
+    }
+
+    /// Counts the whole lines that a log has gained since the last call.
+    pub fn read(&mut self, log: PathBuf) -> io::Result<()> {
+        let mut position = self.read_bytes.get(&log).copied().unwrap_or(0);
+        let (mut reader, mut line) = (BufReader::new(File::open(&log)?), Vec::new());
+        reader.seek(SeekFrom::Start(position))?;
+        while reader.read_until(b'\n', &mut line)? > 0 && line.ends_with(b"\n") {
+            position += line.len() as u64;
+            if let Ok(Event { task, job, damaged }) = serde_json::from_slice(&line) {
+                let policy = job.and_then(|job| self.policies.get(&job).cloned());
+                *self.counts.entry(policy.unwrap_or(task)).or_default() += 1;
+                self.damaged += damaged;
+            }
+            line.clear();
+        }
+        self.read_bytes.insert(log, position);
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::io::Write;
+
+    use super::*;
+
+    #[test]
+    fn each_event_is_counted_once_while_a_log_grows() {
+        let mut log = tempfile::NamedTempFile::new().unwrap();
+        let mut tasks = Tasks::new([("1000".to_owned(), "retention".to_owned())].into());
+        for text in [
+            "{\"task\":\"flush\"}\nno JSON\n{\"message\":\"flush\"}\n{\"task\":\"flu",
+            "sh\"}\n{\"task\":\"job\",\"job\":\"1000\"}\n{\"task\":\"scrub\",\"damaged\":2}\n",
+        ] {
+            log.write_all(text.as_bytes()).unwrap();
+            tasks.read(log.path().to_owned()).unwrap();
+        }
+        assert_eq!(["flush", "retention", "scrub", "purge"].map(|task| tasks.counts[task]), [2, 1, 1, 0]);
+        assert_eq!(tasks.damaged, 2);
+    }
+}
