@@ -1,220 +1,207 @@
-//! Rewrites parts of a query that depend on the columns of FROM and that DataFusion plans differently from PostgreSQL:
-//! the merged columns of JOIN ... USING and NATURAL JOIN (`keys`), and whole rows in `count(t.*)` (`rows`).
+//! Settles the names of a query that depend on the columns of FROM, and that DataFusion reads unlike PostgreSQL.
+//!
+//! DataFusion looks a name up in the outer query whenever its own query has not exactly one column of that name. So
+//! each name is looked up here first (`references`), in the columns that it can see (`scope`, `relations`). An
+//! ambiguous name is refused. The merged column of USING and NATURAL (`keys`) is replaced by its value. Select lists
+//! (`outputs`) keep the names by which other queries know their columns. `rows` handles `count(t.*)`.
 
+mod scope;
 mod keys;
 mod rows;
+mod references;
+mod relations;
+mod outputs;
 
 use std::ops::ControlFlow;
 
 use datafusion::sql::sqlparser::ast::{
-    Cte, Expr, FunctionArg, FunctionArgExpr, Ident, JoinConstraint, JoinOperator, OrderBy, Query, Select, SelectItem,
-    SetExpr, TableFactor, TableWithJoins, VisitMut, Visitor, VisitorMut,
+    Expr, Ident, OrderBy, Query, Select, SetExpr, TableAlias, TableFactor, Visit, Visitor,
 };
+use meridian_proto::SqlType;
 
+use self::scope::{Columns, Scope};
 use super::ddl::identifier;
-use super::names::column_name;
-use super::syntax::parse_query_text;
+use super::plan::Planning;
+use super::statement::Name;
 use crate::error::SqlError;
-use crate::sql::walk::{Walk, WalkMut};
+use crate::sql::walk::Walk;
 
-/// Returns the names of the columns of `SELECT *` from a query; `None` if the query cannot be planned by itself.
-pub(super) type ColumnsOf<'a> = dyn Fn(&Query) -> Option<Vec<String>> + 'a;
+/// Tells the names of the columns of a statement's relations.
+pub(super) struct PlannedColumns<'a> {
+    pub planning: &'a Planning<'a>,
+    /// Types of the statement's parameters.
+    pub types: &'a [Option<SqlType>],
+}
 
-/// Rewrites the merged columns and counted rows of a query; `None` if it has neither.
-pub(super) fn settle(query: &Query, columns_of: &ColumnsOf) -> Result<Option<Query>, SqlError> {
-    if query.walk(&mut Search).is_continue() {
+impl PlannedColumns<'_> {
+    fn of_table(&self, name: &Name) -> Result<Vec<String>, SqlError> {
+        let (relations, schema) = (self.planning.relations(), name.schema.as_deref());
+        relations.may_read(schema, &name.name)?;
+        if let Some(view) = relations.view(schema, &name.name)? {
+            return Ok(view.columns);
+        }
+        let table = relations.find(schema, &name.name).ok_or_else(|| name.not_found())?;
+        Ok(table.schema().fields().iter().map(|field| field.name().clone()).collect())
+    }
+
+    /// Fails if the query cannot be planned by itself.
+    fn of_query(&self, query: Query) -> Result<Vec<String>, SqlError> {
+        let plan = self.planning.rewritten_query(query, self.types)?;
+        Ok(plan.schema().fields().iter().map(|field| field.name().clone()).collect())
+    }
+}
+
+/// Settles the names of a query; `None` if DataFusion reads all of them rightly.
+pub(super) fn settle(query: &Query, source: &PlannedColumns) -> Result<Option<Query>, SqlError> {
+    if !needs_settling(query, 0) {
         return Ok(None);
     }
     let mut query = query.clone();
-    Settler { columns_of, ctes: Vec::new(), recursive: false }.query(&mut query)?;
+    Settler::new(source, 0).query(&mut query, None)?;
     Ok(Some(query))
 }
 
-/// Stops at the first expression or join that must be rewritten.
-struct Search;
+/// Like [`settle`], for the subqueries of an expression outside of a query.
+pub(super) fn settle_expression(expr: &Expr, source: &PlannedColumns) -> Result<Option<Expr>, SqlError> {
+    if !needs_settling(expr, 1) {
+        return Ok(None);
+    }
+    let mut expr = expr.clone();
+    Settler::new(source, 1).expressions(&mut expr)?;
+    Ok(Some(expr))
+}
+
+fn needs_settling(tree: &impl Visit, queries: usize) -> bool {
+    tree.walk(&mut Search { queries }).is_break()
+}
+
+/// Stops at the first subquery, merged column, join with a name, or counted row.
+struct Search {
+    queries: usize,
+}
 
 impl Visitor for Search {
     type Break = ();
 
+    fn pre_visit_query(&mut self, _query: &Query) -> ControlFlow<()> {
+        self.queries += 1;
+        stop_if(self.queries > 1)
+    }
+
     fn pre_visit_select(&mut self, select: &Select) -> ControlFlow<()> {
-        if select.from.iter().any(keys::has_keys) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        stop_if(select.from.iter().any(keys::has_keys))
+    }
+
+    fn pre_visit_table_factor(&mut self, table: &TableFactor) -> ControlFlow<()> {
+        stop_if(matches!(table, TableFactor::NestedJoin { alias: Some(_), .. }))
     }
 
     fn pre_visit_expr(&mut self, expr: &Expr) -> ControlFlow<()> {
-        if rows::counted_row(expr).is_some() { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        stop_if(rows::counted_row(expr).is_some())
     }
+}
+
+fn stop_if(is_found: bool) -> ControlFlow<()> {
+    if is_found { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
 }
 
 struct Settler<'a> {
-    columns_of: &'a ColumnsOf<'a>,
-    /// CTEs of all surrounding queries, already rewritten.
-    ctes: Vec<Cte>,
-    recursive: bool,
+    source: &'a PlannedColumns<'a>,
+    /// CTEs of all surrounding queries, the innermost last.
+    ctes: Vec<(String, Columns)>,
+    /// The FROM clauses that the current expression can see, the innermost last.
+    scopes: Vec<Scope>,
+    /// Number of queries around the current expression.
+    depth: usize,
 }
 
-impl Settler<'_> {
-    fn query(&mut self, query: &mut Query) -> Result<(), SqlError> {
-        let (outer, recursive) = (self.ctes.clone(), self.recursive);
+impl<'a> Settler<'a> {
+    fn new(source: &'a PlannedColumns<'a>, depth: usize) -> Self {
+        Self { source, ctes: Vec::new(), scopes: Vec::new(), depth }
+    }
+
+    fn is_in_subquery(&self) -> bool {
+        self.depth > 1
+    }
+
+    /// Settles a query, and returns its columns. `recursive` is the name by which the query may read its own rows.
+    fn query(&mut self, query: &mut Query, recursive: Option<&TableAlias>) -> Result<Columns, SqlError> {
+        let outer = self.ctes.len();
+        self.depth += 1;
         if let Some(with) = &mut query.with {
-            self.recursive |= with.recursive;
             for cte in &mut with.cte_tables {
-                self.query(&mut cte.query)?;
-                self.ctes.retain(|known| identifier(&known.alias.name) != identifier(&cte.alias.name));
-                self.ctes.push(cte.clone());
+                let columns = self.query(&mut cte.query, with.recursive.then_some(&cte.alias))?;
+                self.add_cte(&cte.alias, columns);
             }
         }
-        let result = self.body(&mut query.body, query.order_by.as_mut());
-        (self.ctes, self.recursive) = (outer, recursive);
-        result
+        remove_parentheses(query);
+        let columns = self.body(&mut query.body, query.order_by.as_mut(), recursive)?;
+        self.expressions(&mut query.limit_clause)?;
+        self.depth -= 1;
+        self.ctes.truncate(outer);
+        Ok(columns)
     }
 
-    fn body(&mut self, body: &mut SetExpr, order_by: Option<&mut OrderBy>) -> Result<(), SqlError> {
-        match body {
-            SetExpr::Select(select) => self.select(select, order_by),
-            SetExpr::Query(query) => self.query(query),
-            SetExpr::SetOperation { left, right, .. } => {
-                self.body(left, None)?;
-                self.body(right, None)
+    fn add_cte(&mut self, alias: &TableAlias, columns: Columns) {
+        self.ctes.push((identifier(&alias.name), columns.renamed(Some(alias))));
+    }
+
+    fn body(
+        &mut self,
+        mut body: &mut SetExpr,
+        order_by: Option<&mut OrderBy>,
+        recursive: Option<&TableAlias>,
+    ) -> Result<Columns, SqlError> {
+        // A loop instead of recursion: a chain of UNIONs is as deep as it is long.
+        let mut rights = Vec::new();
+        while let SetExpr::SetOperation { left, right, .. } = body {
+            rights.push(right.as_mut());
+            body = left.as_mut();
+        }
+        let columns = match body {
+            SetExpr::Select(select) => self.select(select, order_by.filter(|_| rights.is_empty()))?,
+            SetExpr::Query(query) => self.query(query, recursive.filter(|_| rights.is_empty()))?,
+            SetExpr::Values(values) => {
+                self.expressions(values)?;
+                let count = values.rows.first().map_or(0, |row| row.len());
+                Columns::named((1..=count).map(|number| format!("column{number}")))
             }
-            _ => Ok(()),
-        }
-    }
-
-    fn select(&mut self, select: &mut Select, mut order_by: Option<&mut OrderBy>) -> Result<(), SqlError> {
-        let mut inner = Inner { settler: self, depth: 0 };
-        let mut visited = select.walk_mut(&mut inner);
-        if let Some(order_by) = order_by.as_deref_mut()
-            && visited.is_continue()
-        {
-            visited = order_by.walk_mut(&mut inner);
-        }
-        if let ControlFlow::Break(error) = visited {
-            return Err(*error);
-        }
-        rows::settle(self, select, order_by.as_deref_mut());
-        keys::settle(self, select, order_by)
-    }
-
-    /// The column names of a table or subquery in FROM.
-    fn columns(&self, relation: &TableFactor) -> Option<Vec<String>> {
-        let mut query = parse_query_text("WITH w AS (SELECT 1) SELECT * FROM t").ok()?.as_ref().clone();
-        let SetExpr::Select(select) = query.body.as_mut() else { return None };
-        select.from = vec![TableWithJoins { relation: relation.clone(), joins: vec![] }];
-        if self.ctes.is_empty() {
-            query.with = None;
-        } else if let Some(with) = &mut query.with {
-            (with.cte_tables, with.recursive) = (self.ctes.clone(), self.recursive);
-        }
-        (self.columns_of)(&query).or_else(|| written_columns(relation))
-    }
-}
-
-/// The column names of a subquery that cannot be planned alone, since it names outer columns. `None` if it has a `*`.
-fn written_columns(relation: &TableFactor) -> Option<Vec<String>> {
-    let TableFactor::Derived { subquery, alias: Some(alias), .. } = relation else { return None };
-    let mut body = subquery.body.as_ref();
-    while let SetExpr::SetOperation { left, .. } = body {
-        body = left;
-    }
-    let name = |(place, item): (usize, &SelectItem)| {
-        let own = match item {
-            SelectItem::UnnamedExpr(expr) => column_name(expr),
-            SelectItem::ExprWithAlias { alias, .. } => identifier(alias),
-            _ => return None,
+            _ => Columns::unknown(),
         };
-        Some(alias.columns.get(place).map_or(own, |column| identifier(&column.name)))
-    };
-    body.as_select()?.projection.iter().enumerate().map(name).collect()
-}
-
-/// Rewrites the direct subqueries of a SELECT. Each of them rewrites its own subqueries.
-struct Inner<'a, 'b> {
-    settler: &'a mut Settler<'b>,
-    depth: usize,
-}
-
-impl VisitorMut for Inner<'_, '_> {
-    type Break = Box<SqlError>;
-
-    fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Self::Break> {
-        self.depth += 1;
-        if self.depth == 1
-            && let Err(error) = self.settler.query(query)
-        {
-            return ControlFlow::Break(Box::new(error));
+        if let Some(alias) = recursive {
+            self.add_cte(alias, columns.clone());
         }
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_query(&mut self, _query: &mut Query) -> ControlFlow<Self::Break> {
-        self.depth -= 1;
-        ControlFlow::Continue(())
-    }
-}
-
-/// Changes the expressions of a SELECT without those of its subqueries.
-struct OwnExprs<F> {
-    change: F,
-    depth: usize,
-}
-
-impl<F: FnMut(&mut Expr)> VisitorMut for OwnExprs<F> {
-    type Break = ();
-
-    fn pre_visit_query(&mut self, _query: &mut Query) -> ControlFlow<()> {
-        self.depth += 1;
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_query(&mut self, _query: &mut Query) -> ControlFlow<()> {
-        self.depth -= 1;
-        ControlFlow::Continue(())
-    }
-
-    fn post_visit_expr(&mut self, expr: &mut Expr) -> ControlFlow<()> {
-        if self.depth == 0 {
-            (self.change)(expr);
+        for right in rights.into_iter().rev() {
+            self.body(right, None, None)?;
         }
-        ControlFlow::Continue(())
+        Ok(columns)
+    }
+
+    fn select(&mut self, select: &mut Select, order_by: Option<&mut OrderBy>) -> Result<Columns, SqlError> {
+        let scope = self.relations(&mut select.from)?;
+        self.scopes.push(scope);
+        let outputs = self.select_list(select)?;
+        self.expressions(&mut select.selection)?;
+        self.expressions(&mut select.having)?;
+        self.expressions(&mut select.named_window)?;
+        self.group_keys(select, &outputs)?;
+        self.sort_keys(select, order_by, &outputs)?;
+        self.scopes.pop();
+        Ok(outputs.columns)
     }
 }
 
-fn change_own(tree: &mut impl VisitMut, change: impl FnMut(&mut Expr)) {
-    // The visitor never breaks off, so there is no result to look at.
-    let _ = tree.walk_mut(&mut OwnExprs { change, depth: 0 });
-}
-
-/// The name that a query uses for a relation of its FROM.
-fn name_of(relation: &TableFactor) -> Option<String> {
-    match relation {
-        TableFactor::Table { alias: Some(alias), .. }
-        | TableFactor::Derived { alias: Some(alias), .. }
-        | TableFactor::Function { alias: Some(alias), .. }
-        | TableFactor::UNNEST { alias: Some(alias), .. } => Some(identifier(&alias.name)),
-        TableFactor::Table { name, .. } | TableFactor::Function { name, .. } => {
-            name.0.last().and_then(|part| part.as_ident()).map(identifier)
-        }
-        _ => None,
+/// Moves the ORDER BY of `(SELECT ...) ORDER BY` to the SELECT, whose tables it may name.
+fn remove_parentheses(query: &mut Query) {
+    while let SetExpr::Query(inner) = query.body.as_ref()
+        && query.order_by.is_some()
+        && matches!(**inner, Query { with: None, order_by: None, limit_clause: None, fetch: None, .. })
+        && inner.locks.is_empty()
+    {
+        query.body = inner.body.clone();
     }
 }
 
-fn column(relation: &str, name: &str) -> Expr {
-    Expr::CompoundIdentifier(vec![Ident::with_quote('"', relation), Ident::with_quote('"', name)])
-}
-
-fn argument(expr: Expr) -> FunctionArg {
-    FunctionArg::Unnamed(FunctionArgExpr::Expr(expr))
-}
-
-fn constraint_of(join: &mut JoinOperator) -> Option<&mut JoinConstraint> {
-    match join {
-        JoinOperator::Join(constraint)
-        | JoinOperator::Inner(constraint)
-        | JoinOperator::Left(constraint)
-        | JoinOperator::LeftOuter(constraint)
-        | JoinOperator::Right(constraint)
-        | JoinOperator::RightOuter(constraint)
-        | JoinOperator::FullOuter(constraint) => Some(constraint),
-        _ => None,
-    }
+fn quoted(name: &str) -> Ident {
+    Ident::with_quote('"', name)
 }

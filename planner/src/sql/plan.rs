@@ -46,7 +46,7 @@ use super::enums::Enums;
 use super::environment::Environment;
 use super::errors::{external, is_field_access};
 use super::floats::Floats;
-use super::from;
+use super::from::{self, PlannedColumns};
 use super::functions::coalesce::coalesce;
 use super::functions::expand_array::expand_array;
 use super::functions::like_escape::like_escape;
@@ -371,11 +371,7 @@ impl<'a> Planning<'a> {
     pub(crate) fn query(&self, query: &ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan, SqlError> {
         let bound = self.with_user_calls(query)?;
         let query = bound.as_ref().unwrap_or(query);
-        let columns_of = |query: &ast::Query| -> Option<Vec<String>> {
-            let plan = self.query(query, types).ok()?;
-            Some(plan.schema().fields().iter().map(|field| field.name().clone()).collect())
-        };
-        let settled = from::settle(query, &columns_of)?;
+        let settled = from::settle(query, &PlannedColumns { planning: self, types })?;
         let rewritten = || rewrite_query(settled.as_ref().unwrap_or(query));
         match self.rewritten_query(rewritten()?, types) {
             Err(error) if is_field_access(&error) && self.opening.is_none() => {
@@ -433,7 +429,7 @@ impl<'a> Planning<'a> {
             || is_rewritten(name)
     }
 
-    fn rewritten_query(&self, mut query: ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan> {
+    pub(super) fn rewritten_query(&self, mut query: ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan> {
         let planner = SqlToRel::new_with_options(self, Self::options());
         let cell = |expr: &ast::Expr| {
             planner.sql_to_expr(expr.clone(), &DFSchema::empty(), &mut Self::planner_context(types)).ok()
@@ -452,7 +448,10 @@ impl<'a> Planning<'a> {
         schema: &DFSchema,
         types: &[Option<SqlType>],
     ) -> Result<Expr, SqlError> {
-        let mut expr = rewrite_expression(self.with_user_calls(expr)?.as_ref().unwrap_or(expr))?;
+        let bound = self.with_user_calls(expr)?;
+        let expr = bound.as_ref().unwrap_or(expr);
+        let settled = from::settle_expression(expr, &PlannedColumns { planning: self, types })?;
+        let mut expr = rewrite_expression(settled.as_ref().unwrap_or(expr))?;
         exclude_chunks(&mut expr, &|name| self.relations.is_hypertable(name))?;
         let planner = SqlToRel::new_with_options(self, Self::options());
         Ok(planner.sql_to_expr(expr, schema, &mut Self::planner_context(types))?)
