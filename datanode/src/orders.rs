@@ -213,6 +213,7 @@ impl Reporter {
             copies: self.replication.copy_progress(),
             damaged: self.replication.healer.report(),
             is_full,
+            time_zone_rules: meridian_proto::zone::Database::get().version.clone(),
         }
     }
 }

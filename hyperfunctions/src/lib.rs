@@ -25,10 +25,10 @@ pub use form::{array_places, json_places};
 pub use number::{arithmetic, numerics};
 pub use text::quoting::quote_identifier;
 pub use text::texts;
-pub use time::bucket::add_interval;
+pub use time::bucket::{add_interval, add_interval_in};
 pub use time::bucket_range::BucketRange;
 pub use time::grid::BucketGrid;
-pub use time::{gaps, modifiers, parts, times, zone};
+pub use time::{gaps, modifiers, parts, times};
 
 use std::collections::HashMap;
 use std::sync::{Arc, LazyLock};

@@ -3,6 +3,7 @@
 mod admission;
 mod placement_status;
 mod reach;
+mod time_zones;
 mod watch_stream;
 
 use std::pin::Pin;
@@ -438,6 +439,7 @@ impl Running {
             if is_reached.load(Ordering::Relaxed) {
                 self.observed.note(NodeId(report.node), sign_of(&report));
             }
+            self.compare_time_zone_rules(&report);
             self.observed.reports().insert(NodeId(report.node), report);
             let version = self.group.read(|state| state.catalog.version());
             let order = Some(wire::node_order::Order::Noted(wire::Done {}));

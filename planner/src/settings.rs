@@ -58,6 +58,15 @@ struct Definition {
     about: &'static str,
 }
 
+impl Definition {
+    fn default(&self) -> &'static str {
+        match self.name {
+            "meridian.time_zone_rules" => &meridian_proto::zone::Database::get().version,
+            _ => self.default,
+        }
+    }
+}
+
 const INTEGER_MAX: i64 = i32::MAX as i64;
 
 macro_rules! definitions {
@@ -135,6 +144,7 @@ static DEFINITIONS: &[Definition] = definitions! {
     "meridian.enable_change_pushdown" = "on", Kind::Bool, false, "Enables UPDATE and DELETE on data nodes, whose rows do not pass through the access node.";
     "meridian.enable_leaves" = "on", Kind::Bool, false, "Enables answers from metadata, series directories and ends of series instead of scans of all rows, and whole rows instead of an aggregate per column.";
     "meridian.enable_plan_cache" = "on", Kind::Bool, false, "Enables plans that are kept from one statement to the next.";
+    "meridian.time_zone_rules" = "", Kind::Fixed, false, "Shows the release of the time zone rules of this access node.";
     "meridian.role_memory" = "0", integer(0, INTEGER_MAX, Unit::KiB), false, "Limits the memory of a role's statements on each access node; 0 for no limit of its own.";
     "meridian.show_table_options" = "on", Kind::Bool, false, "Shows the definition of a hypertable in pg_class.reloptions, from which pg_dump writes it.";
     "password_encryption" = "scram-sha-256", Kind::Enum(&["scram-sha-256", "md5"]), false, "Chooses the algorithm for encrypting passwords.";
@@ -280,7 +290,7 @@ impl Settings {
             return self.find(&format!("default_{key}"));
         }
         let set = self.current.get(key).or_else(|| self.start.get(key));
-        let value = set.cloned().or_else(|| BY_NAME.get(key).map(|d| d.default.to_owned()))?;
+        let value = set.cloned().or_else(|| BY_NAME.get(key).map(|d| d.default().to_owned()))?;
         Some(match BY_NAME.get(key).map(|d| d.kind) {
             Some(Kind::Integer { unit, .. }) => show_integer(&value, unit),
             _ => value,
@@ -289,7 +299,7 @@ impl Settings {
 
     fn raw(&self, key: &str) -> &str {
         let set = self.current.get(key).or_else(|| self.start.get(key)).map(String::as_str);
-        set.or_else(|| BY_NAME.get(key).map(|d| d.default)).unwrap_or_default()
+        set.or_else(|| BY_NAME.get(key).map(|d| d.default())).unwrap_or_default()
     }
 
     /// Sets a parameter; with `local` until the end of the transaction. Returns the value as SHOW prints it.
@@ -526,7 +536,7 @@ fn check(key: &str, value: &str) -> Result<String, SqlError> {
     };
     let name = definition.name;
     match definition.kind {
-        Kind::Fixed if value == definition.default && !IDENTITY.contains(&key) => Ok(value.to_owned()),
+        Kind::Fixed if value == definition.default() && !IDENTITY.contains(&key) => Ok(value.to_owned()),
         Kind::Fixed => Err(cannot_change(name)),
         Kind::Bool => parse_bool(value)
             .map(|on| if on { "on" } else { "off" }.to_owned())

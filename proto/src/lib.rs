@@ -5,7 +5,7 @@
 //! `role`, `catalog` and `job` are objects built from them, and `command` changes these. `start` distinguishes the
 //! processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies their keys. `rows`
 //! and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer. `convert` translates
-//! to and from `wire`. `leaf` has the questions that plans put to shards.
+//! to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of time zones.
 
 pub mod calendar;
 pub mod catalog;
@@ -34,6 +34,7 @@ pub mod start;
 pub mod time;
 pub mod types;
 pub mod workspace;
+pub mod zone;
 
 /// Messages between nodes, generated from `proto/`. The service that receives a message converts it at once; all other
 /// code uses the types of the other modules.

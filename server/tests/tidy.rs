@@ -28,6 +28,7 @@ const FUZZING: (&str, &[&str]) = ("fuzz", &["engine", "meta", "pgtypes"]);
 /// A crate from outside, and the only places that may name it.
 const IMPORTERS: &[(&str, &[&str])] = &[
     ("openraft", &["meta/src/raft"]),
+    ("jiff", &["proto/src/zone"]),
     ("pgwire", &["planner/src/gateway/pg"]),
     // The disk, the shard's loop and its pace; the bridge starts the executors.
     (

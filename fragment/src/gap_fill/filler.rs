@@ -10,7 +10,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use futures::StreamExt;
 use meridian_hyperfunctions::BucketRange;
 use meridian_hyperfunctions::failures::refusal;
-use meridian_hyperfunctions::zone::Zone;
+use meridian_proto::zone::Zone;
 
 use super::columns::{Column, numbers};
 use super::filling::{Bound, Filling};

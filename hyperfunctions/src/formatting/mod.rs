@@ -28,11 +28,12 @@ use self::number_template::NumberTemplate;
 use self::number_writing::write_numeric;
 use self::time_template::{Node, parse};
 use self::time_writing::Moment;
+use meridian_proto::zone::Zone;
+
 use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
 use crate::number::numerics::{Numbers, collect};
 use crate::time::ages::of_seconds;
-use crate::time::zone::Zone;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Date, Double, Exact, Integer, Interval, Real, Text, Time, Timestamp, Timestamptz, Unlimited};

@@ -3,12 +3,12 @@
 use datafusion::common::{DataFusionError, Result};
 use meridian_proto::calendar::{date_of, days_of, month_days};
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::zone::Zone;
 
 use super::time_template::{Field, Node, Part, is_blank, is_separator};
 use super::time_writing::{DAYS, JULIAN_EPOCH, MONTHS, ROMAN_MONTHS, SHORT_LETTERS, iso_week_start};
 use crate::failures::refusal;
 use crate::time::bucket::out_of_range;
-use crate::time::zone::Zone;
 
 /// Greatest difference between a time zone and UTC, in hours.
 const ZONE_HOURS_MAX: i64 = 15;

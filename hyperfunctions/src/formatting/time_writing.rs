@@ -4,11 +4,11 @@ use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::common::Result;
 use meridian_proto::calendar::{date_of, days_of, weekday};
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::zone::Zone;
 
 use super::time_template::{Field, Letters, Node, Part};
 use crate::failures::refusal;
 use crate::time::bucket::out_of_range;
-use crate::time::zone::Zone;
 
 pub(super) const MONTHS: [&str; 12] = [
     "January",
@@ -63,10 +63,10 @@ impl Moment {
             return None;
         }
         let (year, month, day) = date_of(local_us.div_euclid(US_PER_DAY));
-        let offset = match zone {
-            Some((zone, utc_us)) => Some(Offset { seconds: zone.offset_seconds(utc_us)?, name: zone.name_at(utc_us)? }),
-            None => None,
-        };
+        let offset = zone.map(|(zone, utc_us)| {
+            let utc_s = utc_us.div_euclid(1_000_000);
+            Offset { seconds: zone.offset_s_at(utc_s), name: zone.abbreviation_at(utc_s) }
+        });
         let date = Self { year, month: month.into(), day: day.into(), offset, ..Self::of_time(0) };
         Some(Self { is_interval: false, ..date.with_time(local_us.rem_euclid(US_PER_DAY)) })
     }

@@ -5,9 +5,9 @@ use chrono::{DateTime, Datelike, NaiveDate, NaiveTime};
 use datafusion::common::{DataFusionError, Result};
 use meridian_proto::calendar::{date_of, days_of, month_days};
 use meridian_proto::time::{BUCKET_ORIGIN_US, US_PER_DAY, bucket_start};
+use meridian_proto::zone::Zone;
 
 use crate::failures::refusal;
-use crate::time::zone::Zone;
 
 /// Julian day 0, 4714-11-24 BC, the earliest day of PostgreSQL's timestamps.
 const TIMESTAMP_MIN_US: i64 = -2_440_588 * US_PER_DAY;
@@ -109,6 +109,19 @@ pub fn add_interval(time_us: i64, interval: IntervalMonthDayNano) -> Option<i64>
     }
     let moved = days.checked_mul(US_PER_DAY)?.checked_add(time_us.rem_euclid(US_PER_DAY))?;
     moved.checked_add(interval_us(interval)?).filter(|us| *us >= TIMESTAMP_MIN_US && *us != i64::MAX)
+}
+
+/// Adds an interval to a point in time, as PostgreSQL does: months in local time, then days in local time, then the
+/// rest in elapsed time.
+#[must_use]
+pub fn add_interval_in(zone: Zone, mut time_us: i64, interval: IntervalMonthDayNano) -> Option<i64> {
+    let IntervalMonthDayNano { months, days, nanoseconds } = interval;
+    for part in [IntervalMonthDayNano::new(months, 0, 0), IntervalMonthDayNano::new(0, days, 0)] {
+        if part != IntervalMonthDayNano::ZERO {
+            time_us = zone.to_utc(add_interval(zone.to_local(time_us)?, part)?)?;
+        }
+    }
+    add_interval(time_us, IntervalMonthDayNano::new(0, 0, nanoseconds))
 }
 
 /// Start of a bucket of months. Only the month of the origin counts; the default is January 2000.

@@ -3,10 +3,10 @@
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::common::Result;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
+use meridian_proto::zone::Zone;
 
 use crate::failures::refusal;
 use crate::time::bucket::{Buckets, Width, add_interval, out_of_range};
-use crate::time::zone::Zone;
 
 const SQLSTATE: &str = "22023";
 const WIDTH: &str = "invalid time_bucket_gapfill argument: bucket_width must be greater than 0";
@@ -18,8 +18,10 @@ pub struct BucketRange {
     step: Step,
     start: i64,
     finish: i64,
-    /// Start of the current bucket. In a zone this is the local time; other buckets have it in `current`.
+    /// Local start of the current bucket of months, or of the next bucket of a fixed width in a zone.
     local: i64,
+    /// A start that a clock change has skipped, and so moved behind the starts of later buckets.
+    moved: Option<i64>,
     current: Option<i64>,
 }
 
@@ -43,7 +45,7 @@ impl BucketRange {
             return Err(refusal(SQLSTATE, WIDTH));
         }
         let start = bucket_start(start, width, 0).ok_or_else(out_of_range)?;
-        Ok(Self { step: Step::Fixed(width), start, finish, local: start, current: Some(start) })
+        Ok(Self { step: Step::Fixed(width), start, finish, local: start, moved: None, current: Some(start) })
     }
 
     /// # Errors
@@ -83,7 +85,12 @@ impl BucketRange {
         let local_us = Buckets { width, origin_us: None, offset: None, zone: None }.start(local_us)?;
         let start_us = zone.map_or(Some(local_us), |zone| zone.to_utc(local_us)).ok_or_else(out_of_range)?;
         let (start, local) = (start_us.div_euclid(unit_us), local_us.div_euclid(unit_us));
-        Ok(Self { step, start, finish, local, current: Some(start) })
+        let mut range = Self { step, start, finish, local, moved: None, current: Some(start) };
+        if let Step::Local(width, zone) = step {
+            range.start = range.next_in_zone(width, zone).ok_or_else(out_of_range)?;
+            range.current = Some(range.start);
+        }
+        Ok(range)
     }
 
     /// Start of the first bucket.
@@ -104,24 +111,35 @@ impl BucketRange {
     }
 
     fn after(&mut self, last: i64) -> Option<i64> {
-        loop {
-            let next = match self.step {
-                Step::Fixed(width) => return last.checked_add(width),
-                Step::Local(width, zone) => {
-                    self.local = self.local.checked_add(width)?;
-                    zone.to_utc(self.local)?
-                }
-                Step::Months { months, zone, unit_us } => {
-                    let width = IntervalMonthDayNano { months, days: 0, nanoseconds: 0 };
-                    let local_us = add_interval(self.local.checked_mul(unit_us)?, width)?;
-                    self.local = local_us.div_euclid(unit_us);
-                    zone.map_or(Some(local_us), |zone| zone.to_utc(local_us))?.div_euclid(unit_us)
-                }
-            };
-            // Two local times are the same point in time if a clock change skips one of them.
-            if next > last {
-                return Some(next);
+        match self.step {
+            Step::Fixed(width) => last.checked_add(width),
+            Step::Local(width, zone) => self.next_in_zone(width, zone),
+            Step::Months { months, zone, unit_us } => {
+                let width = IntervalMonthDayNano { months, days: 0, nanoseconds: 0 };
+                let local_us = add_interval(self.local.checked_mul(unit_us)?, width)?;
+                self.local = local_us.div_euclid(unit_us);
+                Some(zone.map_or(Some(local_us), |zone| zone.to_utc(local_us))?.div_euclid(unit_us))
             }
+        }
+    }
+
+    /// The least start that has not come out yet. Buckets whose times a clock change skips altogether are left out.
+    fn next_in_zone(&mut self, width: i64, zone: Zone) -> Option<i64> {
+        let skipped_by = |local: i64| Some(zone.to_local(zone.to_utc(local)?)? - local);
+        loop {
+            let (start, end) = (zone.to_utc(self.local)?, self.local.saturating_add(width));
+            let skipped_us = skipped_by(self.local)?;
+            if skipped_us == 0 {
+                let moved = self.moved.take_if(|moved| *moved <= start).filter(|moved| *moved < start);
+                if moved.is_none() {
+                    self.local = end;
+                }
+                return moved.or(Some(start));
+            }
+            if width > skipped_us || skipped_by(end - 1)? == 0 {
+                self.moved = Some(start);
+            }
+            self.local = end;
         }
     }
 }
@@ -182,6 +200,14 @@ mod tests {
         check(interval(0, 0, 60), "Europe/Berlin", spring, &["03-31 00:00", "03-31 01:00", "03-31 02:00"]);
         let autumn = ["2024-10-26 23:00", "2024-10-27 03:00"];
         check(interval(0, 0, 60), "Europe/Berlin", autumn, &["10-26 23:00", "10-27 01:00", "10-27 02:00"]);
+    }
+
+    #[test]
+    fn buckets_around_a_skipped_hour_are_those_that_can_have_rows() {
+        let spring = ["2024-03-31 00:20", "2024-03-31 02:10"];
+        let starts = ["03-31 00:20", "03-31 01:20", "03-31 01:40", "03-31 02:00"];
+        check(interval(0, 0, 40), "Europe/Berlin", spring, &starts);
+        check(interval(0, 0, 40), "Europe/Berlin", ["2024-03-31 01:05", spring[1]], &starts[1..]);
     }
 
     #[test]

@@ -1,156 +1,171 @@
-//! Borders between buckets. No bucket has times on both sides of a border, so the buckets between two borders can be
-//! computed from the rows between them. Both infinities are borders.
-
-use std::iter::successors;
+//! The buckets of an aggregate, and the times that belong to them.
+//!
+//! A range of buckets is a range of their starts, as `time_bucket` returns them. Near a clock change that is not the
+//! range of their times. A repeated local time belongs to one bucket both times, and a start that is skipped or
+//! repeated lies after the bucket's first times. So all borders are found in local time, and converted afterwards.
 
 use datafusion::common::Result;
-use meridian_proto::continuous::Bucketing;
-use meridian_proto::time::{US_PER_DAY, bucket_start};
+use meridian_proto::continuous::{Bucketing, TimeSet};
+use meridian_proto::zone::Zone;
 use meridian_proto::{SqlType, TimeRange, TimeUs};
 
-use crate::failures::refusal;
-use crate::time::bucket::{Buckets, Width, out_of_range};
-use crate::time::zone::Zone;
+use crate::time::borders::Borders;
+use crate::time::times::parse_zone;
 
-const US_PER_HOUR: i64 = US_PER_DAY / 24;
-/// Times with finite borders, about the years 50 to 9900. Borders must be written in SQL, and found in any zone.
-const TIMES_US: (i64, i64) = (-700_000 * US_PER_DAY, 2_900_000 * US_PER_DAY);
-/// Most times that a search tries. A clock change costs some ten of them.
-const PROBES_MAX: usize = 100;
+const US_PER_SECOND: i64 = 1_000_000;
+/// Distance within which a clock change matters. None moves the clocks by more than a day.
+const NEAR_S: i64 = 25 * 3600;
 
 #[derive(Clone, Debug)]
 pub struct BucketGrid {
-    /// `None` for integers.
-    buckets: Option<Buckets>,
-    origin: i64,
-    /// Width of the narrowest bucket, apart from clock changes.
-    width: i64,
-    /// Least and greatest finite border.
-    limits: (i64, i64),
-    /// Resolution of the time's type.
-    unit: i64,
+    borders: Borders,
+    zone: Zone,
+}
+
+/// At the time `at`, the clocks jump from the local time `from` to the local time `to`.
+#[derive(Clone, Copy, Debug)]
+struct ClockChange {
+    at: i64,
+    from: i64,
+    to: i64,
+}
+
+/// A bucket whose local `start` is skipped, so that `time_bucket` returns the local time `moved`. Buckets that start
+/// between the two are out of order with it, and no range of buckets ends among them.
+#[derive(Clone, Copy, Debug)]
+struct Overtaken {
+    start: i64,
+    moved: i64,
 }
 
 impl BucketGrid {
     /// # Errors
     /// The width is not positive, or the zone is unknown.
     pub fn try_new(bucketing: &Bucketing, time: &SqlType) -> Result<Self> {
-        if bucketing.width <= 0 {
-            return Err(refusal("22023", "period must be greater than 0"));
-        }
-        let (limits, buckets) = match time {
-            SqlType::Int2 => ((i64::from(i16::MIN), i64::from(i16::MAX)), None),
-            SqlType::Int4 => ((i64::from(i32::MIN), i64::from(i32::MAX)), None),
-            SqlType::Int8 => ((i64::MIN + 2, i64::MAX - 2), None),
-            _ => (TIMES_US, Some(buckets_of(bucketing)?)),
-        };
-        let width = bucketing.width.saturating_mul(if bucketing.is_monthly { 28 * US_PER_DAY } else { 1 });
-        let unit = if *time == SqlType::Date { US_PER_DAY } else { 1 };
-        Ok(Self { buckets, origin: bucketing.origin.unwrap_or_default().0, width, limits, unit })
+        let zone = bucketing.zone.as_deref().map_or(Ok(Zone::UTC), parse_zone)?;
+        Ok(Self { borders: Borders::try_new(bucketing, time, zone)?, zone })
     }
 
-    /// The buckets that a range touches.
+    /// The buckets that have one of these times.
     #[must_use]
-    pub fn around(&self, range: TimeRange) -> TimeRange {
-        TimeRange { start: self.floor(range.start), end: self.ceil(range.end) }
+    pub fn around(&self, times: TimeRange) -> TimeRange {
+        let (start, end) = (times.start.0, times.end.0);
+        let within = |near: i64| self.change_near(near).filter(|change| start < change.at && change.at < end);
+        let first = self.local(start).min(within(start).map_or(i64::MAX, |change| change.to));
+        let last = self.local_end(end).max(within(end).map_or(i64::MIN, |change| change.from));
+        self.between(self.down(self.borders.floor(first)), self.up(self.borders.ceil(last)))
     }
 
-    /// The buckets that lie wholly in a range.
+    /// The buckets that start in a window, and have no time after it. Windows that follow one another so leave out no
+    /// bucket that has times before its start.
     #[must_use]
-    pub fn inside(&self, range: TimeRange) -> TimeRange {
-        TimeRange { start: self.ceil(range.start), end: self.floor(range.end) }
+    pub fn inside(&self, window: TimeRange) -> TimeRange {
+        let [first, last] = [window.start, window.end].map(|time| self.least_local_from(time.0));
+        self.between(self.borders.ceil(self.down(first)), self.up(self.borders.floor(last)))
     }
 
-    /// The border at or before a time.
+    /// Whether a window covers no bucket, not even the first occurrence of one that a clock change repeats.
     #[must_use]
-    pub fn floor(&self, time: TimeUs) -> TimeUs {
-        let found = || self.borders_from(time.0, -1).find(|border| *border <= time.0);
-        if time.is_finite() { found().map_or(TimeUs::NEG_INFINITY, TimeUs) } else { time }
+    pub fn is_too_small(&self, window: TimeRange) -> bool {
+        let inside = self.inside(window);
+        inside.start >= inside.end
+            && self.borders.ceil(self.local(window.start.0)) >= self.borders.floor(self.local_end(window.end.0))
     }
 
-    /// The border at or after a time.
+    /// The times that belong to a range of buckets.
+    #[must_use]
+    pub fn times_of(&self, buckets: TimeRange) -> TimeSet {
+        self.times_from(buckets.end).ranges().fold(self.times_from(buckets.start), |times, later| times.without(later))
+    }
+
+    /// A place near a time where a range of buckets can be cut.
     #[must_use]
     pub fn ceil(&self, time: TimeUs) -> TimeUs {
-        let found = || self.borders_from(time.0, 1).find(|border| *border >= time.0);
-        if time.is_finite() { found().map_or(TimeUs::INFINITY, TimeUs) } else { time }
+        self.bound(self.up(self.borders.ceil(self.local(time.0))))
     }
 
-    /// Probes in half widths, which skip no bucket even on a day of 23 hours.
-    fn borders_from(&self, time: i64, direction: i64) -> impl Iterator<Item = i64> {
-        let step = move |at: i64| (self.width / 2).max(if self.is_disordered(at) { US_PER_HOUR } else { 1 });
-        let first = time.clamp(self.limits.0, self.limits.1);
-        let probes = successors(Some(first), move |at| at.checked_add(direction * step(*at)));
-        probes.take(PROBES_MAX).filter_map(|at| self.start(at)).filter(|start| self.is_border(*start))
+    /// Start of the range of buckets that holds all times after this bucket.
+    #[must_use]
+    pub fn after(&self, bucket: TimeUs) -> TimeUs {
+        let local = self.local(bucket.0);
+        let shared = self.overtaken(local).filter(|bucket| self.borders.ceil(bucket.start + 1) <= bucket.moved);
+        self.bound(shared.map_or_else(|| self.borders.ceil(local.saturating_add(1)), |bucket| bucket.start))
     }
 
-    fn is_border(&self, start: i64) -> bool {
-        (self.limits.0..=self.limits.1).contains(&start)
-            && start % self.unit == 0
-            && self.start(start) == Some(start)
-            && self.start(start - 1) < Some(start)
-            && !self.is_disordered(start)
+    fn between(&self, start: i64, end: i64) -> TimeRange {
+        TimeRange { start: self.bound(start), end: self.bound(end) }
     }
 
-    /// Whether clocks change near a time. Short buckets are then out of order, or have rows of two separate ranges.
-    fn is_disordered(&self, time: i64) -> bool {
-        let zone = self.buckets.and_then(|buckets| buckets.zone).filter(|_| self.width < US_PER_DAY);
-        let offset = |hours: i64| zone?.offset_seconds(time.checked_add(hours * US_PER_HOUR)?);
-        offset(-2) != offset(2)
+    /// The time that separates the starts of the buckets before a local border from those after it.
+    fn bound(&self, border: i64) -> TimeUs {
+        let time = self.utc(border);
+        let skipping = self.change_near(time).filter(|change| (change.from..change.to).contains(&border));
+        TimeUs(skipping.map_or(time, |change| change.at))
     }
 
-    fn start(&self, time: i64) -> Option<i64> {
-        match self.buckets {
-            Some(buckets) => buckets.start(time).ok(),
-            None => bucket_start(time, self.width, self.origin),
+    /// The times of all buckets from a bound on.
+    fn times_from(&self, bound: TimeUs) -> TimeSet {
+        let border = self.down(self.local(bound.0));
+        let repeating = self.change_near(bound.0).filter(|change| (change.to..change.from).contains(&border));
+        let first_pass = repeating
+            .map(|change| TimeRange { start: TimeUs(change.at - (change.from - border)), end: TimeUs(change.at) });
+        first_pass.into_iter().chain([TimeRange { start: self.bound(border), ..TimeRange::ALL }]).collect()
+    }
+
+    /// The earliest local time that the clocks show from a time on.
+    fn least_local_from(&self, time: i64) -> i64 {
+        let coming = self.change_near(time).filter(|change| time < change.at);
+        self.local(time).min(coming.map_or(i64::MAX, |change| change.to))
+    }
+
+    /// Moves a local time before the buckets that are out of order, if it lies among them.
+    fn down(&self, local: i64) -> i64 {
+        self.overtaken(local).map_or(local, |bucket| bucket.start)
+    }
+
+    /// Moves a border behind the buckets that are out of order, if it lies among them.
+    fn up(&self, border: i64) -> i64 {
+        self.overtaken(border).map_or(border, |bucket| self.borders.ceil(bucket.moved + 1))
+    }
+
+    /// The bucket that starts before a local time, and whose start is moved to that time or beyond.
+    fn overtaken(&self, local: i64) -> Option<Overtaken> {
+        let change = self.change_near(self.utc(local))?;
+        let start = Some(self.borders.floor(change.to)).filter(|start| (change.from..change.to).contains(start))?;
+        let moved = start + (change.to - change.from);
+        (start < local && local <= moved).then_some(Overtaken { start, moved })
+    }
+
+    /// Like PostgreSQL, this takes clock changes to be more than two days apart.
+    fn change_near(&self, time: i64) -> Option<ClockChange> {
+        let second = time.div_euclid(US_PER_SECOND);
+        let (mut before, mut after) = (second - NEAR_S, second + NEAR_S);
+        let (old, new) = (self.zone.offset_s_at(before), self.zone.offset_s_at(after));
+        if old == new || !TimeUs(time).is_finite() {
+            return None;
         }
+        while after - before > 1 {
+            let middle = before.midpoint(after);
+            *(if self.zone.offset_s_at(middle) == old { &mut before } else { &mut after }) = middle;
+        }
+        let us = |offset_s: i32| (after + i64::from(offset_s)).checked_mul(US_PER_SECOND);
+        Some(ClockChange { at: us(0)?, from: us(old)?, to: us(new)? })
     }
-}
 
-fn buckets_of(bucketing: &Bucketing) -> Result<Buckets> {
-    let parse =
-        |name: &str| Zone::parse(name).ok_or_else(|| refusal("22023", format!("time zone \"{name}\" not recognized")));
-    let zone = bucketing.zone.as_deref().map(parse).transpose()?;
-    let local = |origin: TimeUs| zone.map_or(Some(origin.0), |zone| zone.to_local(origin.0)).ok_or_else(out_of_range);
-    let width = match bucketing.is_monthly {
-        true => Width::Months(bucketing.width.try_into().map_err(|_| out_of_range())?),
-        false => Width::Fixed { us: bucketing.width },
-    };
-    Ok(Buckets { width, origin_us: bucketing.origin.map(local).transpose()?, offset: bucketing.offset, zone })
+    /// The local time with which the times before `end` end.
+    fn local_end(&self, end: i64) -> i64 {
+        if TimeUs(end).is_finite() { self.local(end - 1).saturating_add(1) } else { end }
+    }
+
+    /// A time that is out of range lies beyond all finite borders, with or without its offset.
+    fn local(&self, time: i64) -> i64 {
+        self.zone.to_local(time).unwrap_or(time)
+    }
+
+    fn utc(&self, local: i64) -> i64 {
+        self.zone.to_utc(local).unwrap_or(local)
+    }
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const MINUTE: i64 = US_PER_HOUR / 60;
-
-    #[test]
-    fn no_bucket_crosses_a_border_when_clocks_change() {
-        // 2024-03-31 and 2024-10-27.
-        for (day, minutes) in [19_813, 20_023].into_iter().flat_map(|day| [15, 45, 60, 120, 1440].map(|of| (day, of))) {
-            let bucketing =
-                Bucketing { width: minutes * MINUTE, zone: Some("Europe/Berlin".into()), ..Bucketing::default() };
-            let grid = BucketGrid::try_new(&bucketing, &SqlType::Timestamptz).unwrap();
-            let times = || (-40..60).map(|step| day * US_PER_DAY + step * 5 * MINUTE);
-            for time in times().map(TimeUs) {
-                for border in [grid.floor(time).0, grid.ceil(time).0] {
-                    assert!(border.abs_diff(time.0) < 2 * US_PER_DAY as u64, "{minutes} at {time}");
-                    assert!(
-                        times().all(|at| (at < border) == (grid.start(at).unwrap() < border)),
-                        "{minutes} at {time}"
-                    );
-                }
-            }
-        }
-    }
-
-    #[test]
-    fn borders_beyond_a_type_are_infinite() {
-        let grid = BucketGrid::try_new(&Bucketing { width: 10, ..Bucketing::default() }, &SqlType::Int2).unwrap();
-        let borders = |time| (grid.floor(TimeUs(time)).0, grid.ceil(TimeUs(time)).0);
-        assert_eq!(
-            [-32_765, -5, 10, 40_000].map(borders),
-            [(i64::MIN, -32_760), (-10, 0), (10, 10), (32_760, i64::MAX)]
-        );
-    }
-}
+mod tests;

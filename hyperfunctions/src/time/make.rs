@@ -13,12 +13,12 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_proto::calendar::{days_of, month_days};
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::zone::Zone;
 
 use crate::failures::{no_such_function, refusal};
 use crate::form::{Form, functions as of_forms, texts_of};
 use crate::properties::Properties;
 use crate::time::parts::time_type;
-use crate::time::zone::Zone;
 
 /// 4714-11-24 BC, the first day of the type date.
 const DAYS_MIN: i64 = -2_440_588;
@@ -114,6 +114,8 @@ fn zoned(columns: &[ArrayRef]) -> Result<ArrayRef> {
             None => Zone::UTC,
             Some(zones) if zones.is_null(row) => return Ok(None),
             Some(zones) => match Zone::parse(zones.value(row)) {
+                // Unlike in AT TIME ZONE, a bare offset counts eastwards here.
+                Some(Zone::Fixed(west_s)) if zones.value(row).starts_with(['+', '-']) => Zone::Fixed(-west_s),
                 Some(zone) => zone,
                 None => return Err(refusal("22023", format!("time zone \"{}\" not recognized", zones.value(row)))),
             },

@@ -2,11 +2,10 @@
 //!
 //! Modules in order; each uses only those above it.
 
-pub mod zone;
 pub(crate) mod bucket;
 pub(crate) mod ages;
 pub(crate) mod bucket_range;
-pub(crate) mod grid;
+mod borders;
 pub(crate) mod dates;
 pub mod parts;
 pub(crate) mod make;
@@ -16,6 +15,7 @@ pub(crate) mod time_bucket;
 pub mod gaps;
 pub mod times;
 pub(crate) mod truncate;
+pub(crate) mod grid;
 
 use std::sync::Arc;
 

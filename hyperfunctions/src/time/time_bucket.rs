@@ -19,10 +19,10 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_proto::time::{US_PER_DAY, bucket_start};
+use meridian_proto::zone::Zone;
 
 use crate::failures::refusal;
 use crate::time::bucket::{Buckets, Width, out_of_range};
-use crate::time::zone::Zone;
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 

@@ -10,15 +10,14 @@ use arrow::datatypes::{
     DataType, Date32Type, Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoType, IntervalUnit, TimeUnit,
     TimestampMicrosecondType,
 };
-use chrono::FixedOffset;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::zone::Zone;
 
 use crate::failures::{no_such_function, refusal};
 use crate::properties::Properties;
-use crate::time::bucket::{add_interval, negate, out_of_range};
-use crate::time::zone::Zone;
+use crate::time::bucket::{add_interval, add_interval_in, negate, out_of_range};
 
 const INTERVAL: DataType = DataType::Interval(IntervalUnit::MonthDayNano);
 const TIMESTAMP: DataType = DataType::Timestamp(TimeUnit::Microsecond, None);
@@ -136,7 +135,7 @@ pub fn date_to_timestamp() -> Arc<ScalarUDF> {
     function(Kind::FromDate)
 }
 
-fn timestamptz() -> DataType {
+pub(crate) fn timestamptz() -> DataType {
     DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::from("UTC")))
 }
 
@@ -254,7 +253,7 @@ impl ScalarUDFImpl for TimeFunction {
     }
 }
 
-fn parse_zone(name: &str) -> Result<Zone> {
+pub(crate) fn parse_zone(name: &str) -> Result<Zone> {
     let unknown = || refusal("22023", format!("time zone \"{name}\" not recognized"));
     Zone::parse(name).ok_or_else(unknown)
 }
@@ -264,7 +263,7 @@ fn zone_at(distance: IntervalMonthDayNano) -> Result<Zone> {
     if distance.months != 0 || distance.days != 0 {
         return Err(refusal("22023", "interval time zone must not include months or days"));
     }
-    let east = i32::try_from(distance.nanoseconds / 1_000_000_000).ok().and_then(FixedOffset::east_opt);
+    let east = i32::try_from(distance.nanoseconds / 1_000_000_000).ok().filter(|east_s| east_s.unsigned_abs() < 86_400);
     east.map(Zone::Fixed).ok_or_else(|| refusal("22009", "time zone displacement out of range"))
 }
 
@@ -272,13 +271,21 @@ fn shift(zone: &ColumnarValue, times: &ArrayRef) -> Result<ArrayRef> {
     let DataType::Timestamp(TimeUnit::Microsecond, from) = times.data_type() else {
         return internal_err!("timezone of {}", times.data_type());
     };
-    let to_local = from.is_some();
     let times = times.as_primitive::<TimestampMicrosecondType>();
-    let move_one = |zone: Zone, time: i64| {
-        let moved = if to_local { zone.to_local(time) } else { zone.to_utc(time) };
-        moved.ok_or_else(out_of_range)
-    };
-    let moved: TimestampMicrosecondArray = match zone {
+    Ok(Arc::new(match from {
+        Some(_) => map_in_zones(zone, times, Zone::to_local)?,
+        None => map_in_zones(zone, times, Zone::to_utc)?.with_timezone("UTC"),
+    }))
+}
+
+/// Maps each time with the zone of its row, which is a name or an interval. `None` of `map` means out of range.
+pub(crate) fn map_in_zones(
+    zone: &ColumnarValue,
+    times: &TimestampMicrosecondArray,
+    map: impl Fn(Zone, i64) -> Option<i64>,
+) -> Result<TimestampMicrosecondArray> {
+    let move_one = |zone: Zone, time: i64| map(zone, time).ok_or_else(out_of_range);
+    Ok(match zone {
         ColumnarValue::Scalar(ScalarValue::Utf8(Some(name))) => {
             let zone = parse_zone(name)?;
             times.try_unary(|time| move_one(zone, time))?
@@ -305,8 +312,7 @@ fn shift(zone: &ColumnarValue, times: &ArrayRef) -> Result<ArrayRef> {
             });
             moved.collect::<Result<Vec<_>>>()?.into()
         }
-    };
-    Ok(Arc::new(if to_local { moved } else { moved.with_timezone("UTC") }))
+    })
 }
 
 fn add(times: &ArrayRef, intervals: &ArrayRef, zone: Option<Zone>, subtracts: bool) -> Result<ArrayRef> {
@@ -315,14 +321,7 @@ fn add(times: &ArrayRef, intervals: &ArrayRef, zone: Option<Zone>, subtracts: bo
     };
     let move_one = |us: i64, interval: IntervalMonthDayNano| {
         let interval = if subtracts { negate(interval)? } else { interval };
-        let Some(zone) = zone.filter(|_| interval.months != 0 || interval.days != 0) else {
-            return add_interval(us, interval);
-        };
-        // Days and months are added in local time, hours in elapsed time.
-        let date_part = IntervalMonthDayNano { nanoseconds: 0, ..interval };
-        let time_part = IntervalMonthDayNano { months: 0, days: 0, nanoseconds: interval.nanoseconds };
-        let local = add_interval(zone.to_local(us)?, date_part)?;
-        add_interval(zone.to_utc(local)?, time_part)
+        zone.map_or_else(|| add_interval(us, interval), |zone| add_interval_in(zone, us, interval))
     };
     let times = times.as_primitive::<TimestampMicrosecondType>();
     let intervals = intervals.as_primitive::<IntervalMonthDayNanoType>();

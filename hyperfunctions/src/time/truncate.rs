@@ -1,18 +1,21 @@
-//! `date_trunc`, for the whole range of timestamps. Infinities stay.
+//! `date_trunc(unit, time [, zone])`, for the whole range of timestamps. Infinities stay.
 
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, AsArray, IntervalMonthDayNanoArray, TimestampMicrosecondArray};
-use arrow::datatypes::{DataType, IntervalMonthDayNano, IntervalMonthDayNanoType, TimeUnit, TimestampMicrosecondType};
+use arrow::datatypes::{DataType, IntervalMonthDayNano, IntervalMonthDayNanoType, TimestampMicrosecondType};
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::sort_properties::{ExprProperties, SortProperties};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_proto::calendar::{date_of, days_of, weekday};
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::zone::Zone;
 
 use crate::failures::{no_such_function, refusal};
 use crate::time::bucket::out_of_range;
 use crate::time::parts::{Unit, time_type};
+use crate::time::time_bucket::is_text;
+use crate::time::times::{map_in_zones, timestamptz};
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Truncate {
@@ -40,22 +43,27 @@ impl ScalarUDFImpl for Truncate {
         {
             match time_type(time) {
                 // A date is converted to its midnight as timestamptz, the preferred type of its category.
-                Some(DataType::Date32) => {
-                    let timestamptz = DataType::Timestamp(TimeUnit::Microsecond, Some(Arc::from("UTC")));
-                    return Ok(vec![DataType::Utf8, timestamptz]);
-                }
+                Some(DataType::Date32) => return Ok(vec![DataType::Utf8, timestamptz()]),
                 Some(time @ (DataType::Timestamp(..) | DataType::Interval(_))) => {
                     return Ok(vec![DataType::Utf8, time]);
                 }
                 _ => {}
             }
         }
+        if let [unit, time, zone] = types
+            && is_text(unit)
+            && (is_text(time) || matches!(time, DataType::Timestamp(..) | DataType::Date32))
+            && (is_text(zone) || matches!(zone, DataType::Interval(_)))
+        {
+            let zone = time_type(zone).unwrap_or(DataType::Utf8);
+            return Ok(vec![DataType::Utf8, timestamptz(), zone]);
+        }
         Err(no_such_function("date_trunc", types))
     }
 
     fn return_type(&self, types: &[DataType]) -> Result<DataType> {
         match types {
-            [_, time] => Ok(time.clone()),
+            [_, time, ..] => Ok(time.clone()),
             _ => internal_err!("date_trunc of {} arguments", types.len()),
         }
     }
@@ -68,22 +76,23 @@ impl ScalarUDFImpl for Truncate {
     }
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        let [ColumnarValue::Scalar(ScalarValue::Utf8(Some(name))), time] = args.args.as_slice() else {
+        let [ColumnarValue::Scalar(ScalarValue::Utf8(Some(name))), time, zone @ ..] = args.args.as_slice() else {
             return Err(refusal("0A000", "the unit of date_trunc must be a constant"));
         };
-        let whole = matches!(time, ColumnarValue::Scalar(_));
+        let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let times = time.to_array(if whole { 1 } else { args.number_rows })?;
         let unit = Unit::parse(name).filter(|unit| truncate(*unit, 0).is_some());
         let Some(unit) = unit else {
             return Err(refusal("22023", format!("unit \"{name}\" not recognized for type of a time")));
         };
         let result: ArrayRef = match times.data_type() {
-            DataType::Timestamp(_, zone) => {
-                let zone = zone.clone();
+            DataType::Timestamp(_, type_zone) => {
                 let times = times.as_primitive::<TimestampMicrosecondType>();
-                let truncated: TimestampMicrosecondArray =
-                    times.try_unary(|us| truncate(unit, us).ok_or_else(out_of_range))?;
-                Arc::new(truncated.with_timezone_opt(zone))
+                let truncated: TimestampMicrosecondArray = match zone {
+                    [zone] => map_in_zones(zone, times, |zone, us| truncate_in(zone, unit, us))?,
+                    _ => times.try_unary(|us| truncate(unit, us).ok_or_else(out_of_range))?,
+                };
+                Arc::new(truncated.with_timezone_opt(type_zone.clone()))
             }
             _ if unit == Unit::Week => {
                 return Err(refusal("0A000", format!("unit \"{name}\" not supported for type interval")));
@@ -138,6 +147,14 @@ fn truncate(unit: Unit, us: i64) -> Option<i64> {
         _ => return None,
     };
     start.checked_mul(US_PER_DAY)
+}
+
+/// Truncates in local time. Hours and smaller units keep the offset of the value, so an hour that a clock change
+/// repeats stays apart from its twin. Days and larger units take the offset of their start.
+fn truncate_in(zone: Zone, unit: Unit, us: i64) -> Option<i64> {
+    let local = zone.to_local(us)?;
+    let start = truncate(unit, local)?;
+    if width_us(unit).is_some() { us.checked_sub(local - start) } else { zone.to_utc(start) }
 }
 
 fn truncate_interval(unit: Unit, interval: IntervalMonthDayNano) -> IntervalMonthDayNano {

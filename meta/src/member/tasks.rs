@@ -188,6 +188,7 @@ impl Reporter {
             catalog_version: self.group.read(|state| state.catalog.version()).0,
             disk_free_bytes: space.available_bytes,
             disk_used_bytes: space.used_bytes,
+            time_zone_rules: meridian_proto::zone::Database::get().version.clone(),
             ..Default::default()
         }
     }

@@ -2,6 +2,14 @@
 //! default set of PostgreSQL 15 (`timezone_abbreviations`), sorted for binary search. An abbreviation whose meaning has
 //! changed over time has its current one.
 
+use meridian_proto::zone::TimeZone;
+
+/// Parses a zone at the end of a date literal. Unlike `SET TIME ZONE`, this accepts abbreviations.
+#[must_use]
+pub(crate) fn zone_in_literal(text: &str) -> Option<TimeZone> {
+    offset_of(&text.to_ascii_lowercase()).map(TimeZone::fixed).or_else(|| TimeZone::of_name(text))
+}
+
 /// Seconds east of UTC for an abbreviation in lower case.
 #[must_use]
 pub(crate) fn offset_of(abbreviation: &str) -> Option<i32> {

@@ -1,9 +1,9 @@
 //! The session settings for writing values and for reading ambiguous ones.
 
+use meridian_proto::zone::TimeZone;
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::date_style::DateStyle;
-use crate::zone::TimeZone;
 
 /// The session settings that determine the form of values. IntervalStyle is always `postgres`.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -12,7 +12,6 @@ pub mod error;
 mod abbreviations;
 pub mod date_style;
 pub mod encoding;
-pub mod zone;
 
 pub mod format;
 
@@ -38,6 +37,6 @@ pub use encoder::{Encoder, to_text};
 pub use encoding::Encoding;
 pub use error::ValueError;
 pub use format::{ByteaOutput, Format};
+pub use meridian_proto::zone::TimeZone;
 pub use types::numeric::rescale as rescale_numeric;
 pub use types::string::fit_length;
-pub use zone::TimeZone;

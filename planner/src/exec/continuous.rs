@@ -6,7 +6,7 @@ use datafusion::scalar::ScalarValue;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_pgtypes::{Format, to_text};
 use meridian_proto::catalog::Table;
-use meridian_proto::continuous::{Continuous, Progress};
+use meridian_proto::continuous::{Continuous, Progress, TimeSet};
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
 use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
@@ -93,7 +93,7 @@ impl Aggregate {
         StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..of_owner }
     }
 
-    /// The times whose buckets each query computes anew.
+    /// The buckets that each query computes anew.
     pub(crate) fn live_range(&self) -> Option<TimeRange> {
         let start = self.continuous.progress.watermark;
         (self.continuous.is_real_time && start != TimeUs::INFINITY).then_some(TimeRange { start, ..TimeRange::ALL })
@@ -109,7 +109,7 @@ impl Aggregate {
 
     pub(crate) fn stored_rows(&self, range: TimeRange) -> Result<String, SqlError> {
         let table = &self.materialization;
-        rows_within(&table.namespace, &table.name, time_column(table)?, range)
+        rows_within(&table.namespace, &table.name, time_column(table)?, &TimeSet::from_iter([range]))
     }
 
     /// The defining query over a range of whole buckets.
@@ -120,8 +120,8 @@ impl Aggregate {
         let source = self.relations()?.into_iter().find(is_source);
         let source =
             source.ok_or_else(|| SqlError::new("42P01", format!("the source of \"{}\" is gone", self.object.name)))?;
-        let rows =
-            rows_within(source.schema.as_deref().unwrap_or(PUBLIC), &source.name, time_column(&self.source)?, range)?;
+        let (namespace, times) = (source.schema.as_deref().unwrap_or(PUBLIC), self.grid()?.times_of(range));
+        let rows = rows_within(namespace, &source.name, time_column(&self.source)?, &times)?;
         map_relations(&query.to_string(), &mut |name| (*name == source).then(|| format!("({rows})")))
     }
 
@@ -141,11 +141,20 @@ pub(crate) fn time_column(table: &Table) -> Result<&Column, SqlError> {
     column.ok_or_else(|| SqlError::new("TS001", format!("table \"{}\" is not a hypertable", table.name)))
 }
 
-fn rows_within(namespace: &str, name: &str, time: &Column, range: TimeRange) -> Result<String, SqlError> {
+/// The outer bounds of the times are conditions of their own, by which chunks are pruned.
+fn rows_within(namespace: &str, name: &str, time: &Column, times: &TimeSet) -> Result<String, SqlError> {
     let mut text = format!("SELECT * FROM {}.{}", quote_identifier(namespace), quote_identifier(name));
-    text += if range.start < range.end { " WHERE true" } else { " WHERE false" };
-    for (operator, bound) in [(">=", range.start), ("<", range.end)].into_iter().filter(|(_, at)| at.is_finite()) {
-        text += &format!(" AND {} {operator} {}", quote_identifier(&time.name), time_literal(bound, &time.sql_type)?);
+    let ranges: Vec<TimeRange> = times.ranges().collect();
+    let Some((first, last)) = ranges.first().zip(ranges.last()) else { return Ok(text + " WHERE false") };
+    let condition = |operator: &str, bound: TimeUs| {
+        time_literal(bound, &time.sql_type).map(|bound| format!("{} {operator} {bound}", quote_identifier(&time.name)))
+    };
+    text += " WHERE true";
+    for (operator, bound) in [(">=", first.start), ("<", last.end)].into_iter().filter(|(_, at)| at.is_finite()) {
+        text += &format!(" AND {}", condition(operator, bound)?);
+    }
+    for pair in ranges.windows(2) {
+        text += &format!(" AND ({} OR {})", condition("<", pair[0].end)?, condition(">=", pair[1].start)?);
     }
     Ok(text)
 }

@@ -49,8 +49,8 @@ impl Settings {
                 Kind::Enum(words) => Some(words),
                 _ => None,
             },
-            default: BY_NAME.get(&key).map_or("", |definition| definition.default),
-            at_start: at_start.unwrap_or_else(|| definition.default.to_owned()),
+            default: BY_NAME.get(&key).map_or("", |definition| definition.default()),
+            at_start: at_start.unwrap_or_else(|| definition.default().to_owned()),
         }
     }
 }

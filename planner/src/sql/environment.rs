@@ -41,10 +41,10 @@ impl Environment {
         let zone = &self.format.time_zone;
         match zone.fixed_offset_s() {
             Some(0) => None,
-            // POSIX offsets are positive west of Greenwich.
+            // POSIX offsets are positive west of Greenwich. Without letters, `make_timestamptz` would count eastwards.
             Some(east) => {
                 let (sign, size) = (if east > 0 { '-' } else { '+' }, east.unsigned_abs());
-                Some(format!("{sign}{:02}:{:02}:{:02}", size / 3600, size / 60 % 60, size % 60))
+                Some(format!("UTC{sign}{:02}:{:02}:{:02}", size / 3600, size / 60 % 60, size % 60))
             }
             None => Some(zone.name().to_owned()),
         }
@@ -79,6 +79,6 @@ pub(crate) mod tests {
     fn zones_are_named_as_timezone_reads_them() {
         assert_eq!(environment("UTC").zone(), None);
         assert_eq!(environment("Europe/Berlin").zone().as_deref(), Some("Europe/Berlin"));
-        assert_eq!(environment("5.5").zone().as_deref(), Some("-05:30:00"));
+        assert_eq!(environment("5.5").zone().as_deref(), Some("UTC-05:30:00"));
     }
 }

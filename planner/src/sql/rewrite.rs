@@ -303,8 +303,7 @@ fn rewrite_node(expr: &mut Expr) -> Result<(), SqlError> {
 
 /// The expression that stands for a call which DataFusion lacks or answers differently.
 fn replace_call(function: &Function) -> Option<Expr> {
-    zoned_date_trunc(function)
-        .or_else(|| modulo(function))
+    modulo(function)
         .or_else(|| number_of_row(function))
         .or_else(|| calls::age_today(function))
         .or_else(|| calls::series_in_rows(function))
@@ -606,23 +605,6 @@ fn modulo(function: &Function) -> Option<Expr> {
     Some(Expr::Nested(Box::new(remainder)))
 }
 
-/// Rewrites `date_trunc(unit, time, zone)`: the time is truncated in local time, and converted back.
-fn zoned_date_trunc(function: &Function) -> Option<Expr> {
-    let name = function.name.0.last()?.as_ident()?;
-    let FunctionArguments::List(list) = &function.args else { return None };
-    if !name.value.eq_ignore_ascii_case("date_trunc") {
-        return None;
-    }
-    let [unit, time, zone] = list.args.as_slice() else { return None };
-    let plain = |arg: &FunctionArg| match arg {
-        FunctionArg::Unnamed(FunctionArgExpr::Expr(expr)) => Some(expr.clone()),
-        _ => None,
-    };
-    let (unit, time, zone) = (plain(unit)?, plain(time)?, plain(zone)?);
-    let local = call("timezone", vec![zone.clone(), time]);
-    Some(call("timezone", vec![zone, call("date_trunc", vec![unit, local])]))
-}
-
 fn similar_pattern(pattern: &Expr, escape: Option<&Expr>) -> Result<String, SqlError> {
     let literal = |expr: &Expr| match expr {
         Expr::Value(value) => match &value.value {
@@ -681,7 +663,6 @@ mod tests {
         check("round(a, -2)", "round(a, -2)");
         check("row_number() OVER ()", "CAST(row_number() OVER () AS BIGINT)");
         check("a SIMILAR TO '(b|c)%'", "(a ~ '^(?:(?:b|c).*)$')");
-        check("date_trunc('day', t, 'UTC')", "timezone('UTC', date_trunc('day', timezone('UTC', t)))");
     }
 
     #[test]

@@ -506,10 +506,10 @@ impl Rewrite<'_> {
         if epoch || !is_timestamptz(&function.args[1].get_type(schema)?) {
             return Ok(Transformed::no(Expr::ScalarFunction(function)));
         }
-        let time = function.args.remove(1);
-        function.args.push(timezone().call(vec![lit(zone.as_str()), time]));
-        let local = Expr::ScalarFunction(function);
-        Ok(Transformed::yes(if truncates { timezone().call(vec![lit(zone.as_str()), local]) } else { local }))
+        let zone = lit(zone.as_str());
+        let last = if truncates { zone } else { timezone().call(vec![zone, function.args.remove(1)]) };
+        function.args.push(last);
+        Ok(Transformed::yes(Expr::ScalarFunction(function)))
     }
 }
 

@@ -11,6 +11,7 @@ mod invitation;
 mod ports;
 mod scheduling;
 mod security;
+mod time_zones;
 
 use std::io::Write;
 use std::sync::Arc;
@@ -98,6 +99,7 @@ async fn run_until_stopped(
 ) -> Result<(), Failure> {
     let mut stop = Stop::listen()?;
     tracing::info!(version = %Version::current(), role = node.config.role.name(), "starting");
+    time_zones::load();
     if json {
         node.announce()?;
     }

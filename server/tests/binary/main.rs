@@ -62,6 +62,7 @@ mod start;
 mod subqueries;
 mod system_catalogs;
 mod time_modifiers;
+mod time_zones;
 mod transactions;
 mod types;
 mod wire_protocol;

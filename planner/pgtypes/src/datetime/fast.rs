@@ -2,9 +2,9 @@
 //! parser.
 
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::zone::{TimeZone, Zone};
 
 use crate::calendar::{self, SECONDS_PER_DAY, US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
-use crate::zone::{Rule, TimeZone};
 
 /// The last date of a column, with its day number. Adjacent rows are mostly from the same day.
 #[derive(Clone, Debug)]
@@ -13,7 +13,7 @@ pub(crate) struct DayCache {
     text: [u8; 10],
     days: i64,
     /// Zone, local day and offset of the last day without a clock change close to it.
-    offset: Option<(Rule, i64, i32)>,
+    offset: Option<(Zone, i64, i32)>,
 }
 
 /// A local time, and the seconds east of UTC if the text has them.
@@ -48,7 +48,7 @@ impl DayCache {
         }
         let day = local_us.div_euclid(US_PER_DAY);
         match self.offset {
-            Some((rule, cached_day, east_s)) if cached_day == day && rule == zone.rule() => east_s,
+            Some((rule, cached_day, east_s)) if cached_day == day && rule == zone.rules() => east_s,
             _ => self.offset_s_uncached(local_us, day, zone),
         }
     }
@@ -57,12 +57,12 @@ impl DayCache {
     fn offset_s_uncached(&mut self, local_us: i64, day: i64, zone: &TimeZone) -> i32 {
         match zone.offset_s_of_day(day) {
             Some(east_s) => {
-                self.offset = Some((zone.rule(), day, east_s));
+                self.offset = Some((zone.rules(), day, east_s));
                 east_s
             }
             None => {
                 let second_of_day = local_us.rem_euclid(US_PER_DAY) / US_PER_SECOND;
-                zone.offset_s_at_local(day * SECONDS_PER_DAY + second_of_day)
+                zone.rules().offset_s_at_local(day * SECONDS_PER_DAY + second_of_day)
             }
         }
     }

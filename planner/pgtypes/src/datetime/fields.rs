@@ -4,13 +4,14 @@
 //! error. Numbers without a name are read in the order of DateStyle. If the first one has three or more digits, it is
 //! the year.
 
+use meridian_proto::zone::TimeZone;
+
 use super::Fault;
 use super::tokens::{Kind, Token};
 use super::words::{self, Label, Word};
 use crate::calendar::{self, SECONDS_PER_DAY, US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
 use crate::date_style::DateOrder;
 use crate::format::Format;
-use crate::zone::TimeZone;
 use meridian_proto::time::US_PER_DAY;
 
 /// The parts that a literal contains.
@@ -189,7 +190,7 @@ impl Decoder<'_> {
     }
 
     fn named_zone(&mut self, text: &str) -> Result<u32, Fault> {
-        let zone = TimeZone::parse_in_literal(text).ok_or_else(|| Fault::Zone(text.to_owned()))?;
+        let zone = crate::abbreviations::zone_in_literal(text).ok_or_else(|| Fault::Zone(text.to_owned()))?;
         self.fields.zone = Some(Zone::Named(zone));
         Ok(part::ZONE)
     }
@@ -416,7 +417,7 @@ impl Decoder<'_> {
             return Ok(part::ZONE);
         }
         let Some(word) = words::date_word(text) else {
-            let zone = TimeZone::parse_in_literal(text).ok_or(Fault::Syntax)?;
+            let zone = crate::abbreviations::zone_in_literal(text).ok_or(Fault::Syntax)?;
             self.fields.zone = Some(Zone::Named(zone));
             return Ok(part::ZONE);
         };
@@ -517,7 +518,7 @@ impl Decoder<'_> {
         if word != Word::Now {
             return Ok(part::DATE);
         }
-        let east_s = self.format.time_zone.offset_s_at(now_us.div_euclid(US_PER_SECOND));
+        let east_s = self.format.time_zone.rules().offset_s_at(now_us.div_euclid(US_PER_SECOND));
         self.fields.zone = Some(Zone::Offset(east_s));
         Ok(part::DATE | part::TIME | part::ZONE)
     }
@@ -623,7 +624,7 @@ impl Fields {
             Some(Zone::Named(zone)) => zone,
             None => session,
         };
-        zone.offset_s_at_local(
+        zone.rules().offset_s_at_local(
             local_us.div_euclid(SECONDS_PER_DAY * US_PER_SECOND) * SECONDS_PER_DAY
                 + local_us.rem_euclid(US_PER_DAY) / US_PER_SECOND,
         )

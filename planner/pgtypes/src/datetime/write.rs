@@ -5,6 +5,7 @@ use std::cell::Cell;
 use arrow::datatypes::IntervalMonthDayNano;
 use bytes::{BufMut, BytesMut};
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::zone::TimeZone;
 
 use super::styled;
 use super::written_parts::{write_era, write_fraction, write_time, write_year};
@@ -14,7 +15,6 @@ use crate::calendar::{
 };
 use crate::date_style::{DateForm, DateStyle};
 use crate::types::integer::{write as write_i64, write_two, write_u64};
-use crate::zone::TimeZone;
 
 pub(crate) fn write_date(days: i32, style: DateStyle, out: &mut impl BufMut) {
     match days {
@@ -190,7 +190,7 @@ pub(crate) fn write_timestamptz(us: i64, zone: &TimeZone, recent: &RecentHour, o
     if write_infinity(us, out) {
         return;
     }
-    let east_s = zone.offset_s_at(us.div_euclid(US_PER_SECOND));
+    let east_s = zone.rules().offset_s_at(us.div_euclid(US_PER_SECOND));
     if let Some(style) = recent.other_style() {
         let local_us = i128::from(us) + i128::from(east_s) * i128::from(US_PER_SECOND);
         let abbreviation = zone.abbreviation_at(us.div_euclid(US_PER_SECOND));

@@ -12,13 +12,13 @@ use arrow::buffer::{NullBuffer, OffsetBuffer};
 use bytes::{BufMut, BytesMut};
 use meridian_proto::SqlType;
 use meridian_proto::time::{POSTGRES_EPOCH_DAYS, POSTGRES_EPOCH_US};
+use meridian_proto::zone::TimeZone;
 
 use crate::calendar::{DATE_INFINITY, DATE_NEG_INFINITY, TIMESTAMP_INFINITY, TIMESTAMP_NEG_INFINITY};
 use crate::date_style::DateStyle;
 use crate::datetime::{self, RecentHour};
 use crate::format::{ByteaOutput, Format};
 use crate::types::{array, bytea, float, integer, numeric, string, uuid};
-use crate::zone::TimeZone;
 
 pub(crate) use short::SHORT_BYTES;
 

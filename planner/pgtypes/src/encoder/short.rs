@@ -96,7 +96,7 @@ impl Encoder {
                 time(
                     us,
                     recent,
-                    |at| zone.offset_s_at(at),
+                    |at| zone.rules().offset_s_at(at),
                     field,
                     |out| datetime::write_timestamptz(us, zone, recent, out),
                 )
@@ -180,7 +180,7 @@ mod tests {
 
     use super::*;
     use crate::Format;
-    use crate::zone::TimeZone;
+    use crate::TimeZone;
 
     #[test]
     fn times_of_one_hour_are_fields_as_each_by_itself() {

@@ -1,8 +1,8 @@
 //! Rows of the views in `pg_catalog`.
 
-use chrono::{Offset, Utc};
-use chrono_tz::{OffsetComponents, Tz};
+use chrono::Utc;
 use meridian_proto::object::ObjectKind;
+use meridian_proto::zone::{Database, Zone};
 
 use super::catalogs::{EXTENSION, EXTENSION_VERSION};
 use super::relations::{RelationKind, RelationRow, built_in, of_statement};
@@ -19,7 +19,7 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
     Some(match view {
         "pg_tables" => all().filter(is_table).map(|table| described(&table, "table")).collect(),
         "pg_views" => all().filter(RelationRow::is_view).map(|view| view_row(catalog, &view)).collect(),
-        "pg_timezone_names" => chrono_tz::TZ_VARIANTS.into_iter().map(time_zone).collect(),
+        "pg_timezone_names" => Database::get().zones().map(time_zone).collect(),
         "pg_stat_all_tables" | "pg_statio_all_tables" => all().filter(is_table).map(|table| counted(&table)).collect(),
         "pg_stat_user_tables" | "pg_statio_user_tables" => {
             of_statement(catalog).iter().filter(|relation| is_table(relation)).map(counted).collect()
@@ -99,13 +99,13 @@ fn kept_row(kept: &Kept, view: &str) -> Option<Named> {
     Some(row)
 }
 
-fn time_zone(zone: Tz) -> Named {
-    let offset = *Utc::now().with_timezone(&zone).offset();
+fn time_zone((name, zone): (&str, Zone)) -> Named {
+    let now_s = Utc::now().timestamp();
     vec![
-        ("name", zone.name().into()),
-        ("abbrev", offset.to_string().into()),
-        ("utc_offset", Value::Seconds(offset.fix().local_minus_utc())),
-        ("is_dst", (!offset.dst_offset().is_zero()).into()),
+        ("name", name.into()),
+        ("abbrev", zone.abbreviation_at(now_s).into()),
+        ("utc_offset", Value::Seconds(zone.offset_s_at(now_s))),
+        ("is_dst", zone.is_summer_time_at(now_s).into()),
     ]
 }
 

@@ -68,12 +68,12 @@ impl Session {
         if asked.start >= asked.end {
             return Err(SqlError::new("22023", "invalid refresh window").with_hint("The start must be before the end."));
         }
-        let window = aggregate.grid()?.inside(asked);
-        if window.start >= window.end {
+        let grid = aggregate.grid()?;
+        if grid.is_too_small(asked) {
             return Err(SqlError::new("22023", "refresh window too small").with_detail("It must cover a whole bucket."));
         }
         let is_forced = force.cast_to(&SqlType::Bool.arrow())? == ScalarValue::from(true);
-        Ok(Refresh { view: aggregate.object.oid, window, is_forced })
+        Ok(Refresh { view: aggregate.object.oid, window: grid.inside(asked), is_forced })
     }
 
     pub(super) async fn refresh(&mut self, refresh: Refresh, cancel: &CancellationToken) -> Result<(), SqlError> {
@@ -87,8 +87,9 @@ impl Session {
         let live = catalog.aggregate_in(aggregate.source.id).and_then(|below| below.live_range());
         let changed = cancellable(cancel, self.changed_times(&aggregate, &catalog, moment.snapshot)).await?;
         let before = &aggregate.continuous.progress;
-        let stale = before.stale.with(changed.ranges().chain(live).chain(refresh.is_forced.then_some(refresh.window)));
-        let stale: TimeSet = stale.ranges().map(|range| grid.around(range)).collect();
+        let stale: TimeSet =
+            before.stale.with(changed.ranges().chain(live)).ranges().map(|times| grid.around(times)).collect();
+        let stale = stale.with(refresh.is_forced.then_some(refresh.window));
         let due = stale.within(refresh.window);
         if due.is_empty() {
             let message = format!("continuous aggregate \"{}\" is already up-to-date", aggregate.object.name);
@@ -104,7 +105,7 @@ impl Session {
             revision: before.revision + 1,
             snapshot: moment.snapshot,
             watermark: self.watermark(&aggregate, &grid, cancel).await?,
-            stale: stale.without(refresh.window).with(live).bounded(),
+            stale: times_of(&stale.without(refresh.window), &grid).with(live).bounded(),
         };
         let is_new = catalog.view.objects().all(|object| object.oid != refresh.view);
         let read_chunks =
@@ -152,7 +153,7 @@ impl Session {
         let bucket = time_column(&aggregate.materialization)?;
         let query = format!("SELECT max({}) FROM {}", quote_identifier(&bucket.name), path(&aggregate.materialization));
         let last = numbers_of_times(self.rows_of(&query, cancel).await?.column(0))?.iter().flatten().next();
-        Ok(last.map_or(TimeUs::NEG_INFINITY, |last| grid.ceil(range_of(last, last, &bucket.sql_type).end)))
+        Ok(last.map_or(TimeUs::NEG_INFINITY, |last| grid.after(range_of(last, last, &bucket.sql_type).start)))
     }
 }
 
@@ -167,6 +168,10 @@ fn range_of(min: i64, max: i64, time: &SqlType) -> TimeRange {
         _ => value,
     };
     TimeRange { start: TimeUs(us(min).min(i64::MAX - 1)), end: TimeUs(us(max).saturating_add(1)) }
+}
+
+fn times_of(buckets: &TimeSet, grid: &BucketGrid) -> TimeSet {
+    buckets.ranges().flat_map(|range| grid.times_of(range).ranges().collect::<Vec<_>>()).collect()
 }
 
 /// Cuts ranges where chunks of the materialization begin, since a portion's stored rows take memory.

@@ -10,11 +10,10 @@
 use std::fmt;
 use std::sync::Arc;
 
-use arrow::array::timezone::Tz;
 use arrow::array::{
     ArrayRef, Decimal128Array, Int32Array, Int64Array, RecordBatch, RecordBatchOptions, TimestampMicrosecondArray,
 };
-use arrow::datatypes::{DataType, IntervalMonthDayNano, Schema, SchemaRef, TimestampMicrosecondType};
+use arrow::datatypes::{DataType, IntervalMonthDayNano, Schema, SchemaRef};
 use datafusion::catalog::{Session, TableProvider};
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DFSchema, Result, ScalarValue, internal_err};
@@ -28,9 +27,11 @@ use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, ReplaceChildrenOptions,
 };
 use futures::stream;
+use meridian_hyperfunctions::add_interval_in;
 use meridian_pgtypes::{Format, TimeZone};
-use meridian_proto::SqlType;
 use meridian_proto::time::US_PER_DAY;
+use meridian_proto::zone::Zone;
+use meridian_proto::{SqlType, TimeUs};
 
 use super::convert::constant;
 use crate::at_once::scan_at_once;
@@ -183,17 +184,8 @@ impl Step {
         match self {
             Self::Number(step) => value.checked_add(*step),
             Self::Interval { interval, zone } => {
-                let us = i64::try_from(value).ok()?;
-                let calendar = IntervalMonthDayNano { nanoseconds: 0, ..*interval };
-                let moved = if calendar == IntervalMonthDayNano::ZERO {
-                    us
-                } else {
-                    let utc: Tz = "UTC".parse().ok()?;
-                    let local = zone.as_ref().map_or(us, |zone| zone.to_local_us(us));
-                    let local = TimestampMicrosecondType::add_month_day_nano(local, calendar, utc)?;
-                    zone.as_ref().map_or(local, |zone| zone.to_utc_us(local))
-                };
-                moved.checked_add(interval.nanoseconds / NS_PER_US).map(i128::from)
+                let us = i64::try_from(value).ok().filter(|us| TimeUs(*us).is_finite())?;
+                add_interval_in(zone.as_ref().map_or(Zone::UTC, TimeZone::rules), us, *interval).map(i128::from)
             }
         }
     }

@@ -5,7 +5,7 @@ use datafusion::sql::sqlparser::ast::{
     DataType, Expr, FunctionArg, FunctionArgExpr, FunctionArgumentList, FunctionArguments, SelectItem, SetExpr, Value,
 };
 use meridian_hyperfunctions::gaps::{GAPFILL, INTERPOLATE, LOCF};
-use meridian_hyperfunctions::zone::Zone;
+use meridian_proto::zone::Zone;
 
 use super::super::calls::function_name;
 use super::super::functions::record::RECORD;
