@@ -29,6 +29,7 @@ mod upkeep;
 mod portions;
 mod service;
 mod outcomes;
+mod endable;
 mod reads;
 mod changes;
 mod lock_calls;

@@ -9,13 +9,14 @@ use futures::future::try_join_all;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::ScanPart;
 use meridian_engine::{Answer as Outcome, ScanStatistics, Shard};
-use meridian_fragment::leaf_of;
+use meridian_fragment::{Account, leaf_of};
 use meridian_proto::catalog::Table;
 use meridian_proto::{Refusal, TransactionId, Ts, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
 use crate::bridge::{Answer, Lane, Place, ShardHandle};
+use crate::endable::endable;
 use crate::office::Seat;
 use crate::readers::Reading;
 use crate::request::{ChunkRef, ScanCall};
@@ -37,7 +38,9 @@ impl Inner {
         let shard = seats[0].shard.clone();
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let (work, chunks) = (self.work(&call, Vec::new()), call.chunks.clone());
-        let run = move |shard: Shard, place: Place| begin_and_run(shard, place, work, chunks, sender);
+        let statement = Account::current();
+        let run =
+            move |shard: Shard, place: Place| endable(statement, begin_and_run(shard, place, work, chunks, sender));
         let answer = Some(shard.submit_scan(run).await?);
         let (service, table) = (Arc::clone(self), Arc::clone(&seats[0].table));
         Ok(Results { service, table, shard, call, batches, answer, rest: VecDeque::new(), started, _reading })
@@ -189,7 +192,8 @@ impl Results {
         let chunks = self.service.settle(&self.shard, begun, &self.call).await?;
         let work = self.service.work(&self.call, chunks);
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
-        let run = move |shard: Shard, place: Place| run_scan(shard, place, work, sender);
+        let statement = Account::current();
+        let run = move |shard: Shard, place: Place| endable(statement, run_scan(shard, place, work, sender));
         self.answer = Some(self.shard.submit_scan(run).await?);
         self.batches = batches;
         Ok(())

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 
+use datafusion::common::runtime::set_join_set_tracer;
 use datafusion::execution::disk_manager::{DiskManagerBuilder, DiskManagerMode};
 use datafusion::execution::memory_pool::TrackConsumersPool;
 use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
@@ -28,6 +29,7 @@ use crate::role_memory::RolePool;
 use crate::sequences::Sequences;
 use crate::sql::functions::session::clock_us;
 use crate::sql::plan::base_state;
+use crate::supervision::InheritedAccounts;
 
 /// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
 /// this.
@@ -73,6 +75,12 @@ pub struct GatewayContext {
     limited: Arc<Mutex<Limited>>,
 }
 
+/// The budget for texts that functions create, beside `memory_bytes` for statements.
+#[must_use]
+pub fn made_bytes_max(memory_bytes: usize) -> usize {
+    (memory_bytes / 4).min(MADE_BYTES_MAX)
+}
+
 /// The contexts of open sessions with a memory limit, by role and limit.
 type Limited = HashMap<(String, u64), Weak<GatewayContext>>;
 
@@ -93,7 +101,9 @@ impl GatewayContext {
                     .with_max_temp_directory_size(resources.temporary_bytes_max),
             )
             .build_arc()?;
-        set_bytes_max((memory_bytes / 4).min(MADE_BYTES_MAX));
+        set_bytes_max(made_bytes_max(memory_bytes));
+        // Fails if another gateway of the process has set the same before.
+        let _ = set_join_set_tracer(&InheritedAccounts);
         let base = base_state(Arc::clone(&runtime), Arc::new(Planner));
         let tasks = base.task_ctx();
         let small = tasks.session_config().clone().with_batch_size(TEXT_BATCH_ROWS);

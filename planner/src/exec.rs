@@ -45,6 +45,7 @@ pub(crate) mod open_scan;
 pub(crate) mod fill;
 
 pub(crate) mod explain;
+mod windows;
 pub(crate) mod heavy;
 pub(crate) mod texts;
 

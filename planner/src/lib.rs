@@ -10,6 +10,7 @@ pub mod error;
 pub mod catalog_types;
 pub mod outcome;
 mod panics;
+mod supervision;
 
 pub mod settings;
 
@@ -35,6 +36,7 @@ pub mod gateway;
 
 pub use context::{GatewayContext, StatementResources};
 pub use error::SqlError;
+pub use meridian_fragment::{Account, Accounting, end_largest};
 pub use outcome::{CopyIn, Notice, Outcome, OutputColumn, RowStream};
 pub use password::random_password;
 pub use plan_cache::{PlanCache, PlanCacheFigures};

@@ -5,6 +5,7 @@ use std::sync::{Arc, Mutex};
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use futures::Stream;
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::SqlType;
@@ -72,7 +73,53 @@ pub struct CopyIn {
 }
 
 /// Notices of one session, shared with the functions of its statements.
-pub type Notices = Arc<Mutex<Vec<Notice>>>;
+pub type Notices = Arc<Mutex<NoticeQueue>>;
+
+/// Most notices of one statement. Further ones are dropped.
+const NOTICES_MAX: usize = 100_000;
+/// Bytes of notices that need no reservation, so that a few of them pass beside a full pool.
+const NOTICE_BYTES_UNRESERVED: usize = 1 << 20;
+
+/// Notices that wait for the end of their statement.
+#[derive(Debug, Default)]
+pub struct NoticeQueue {
+    notices: Vec<Notice>,
+    raised_bytes: usize,
+    memory: Option<MemoryReservation>,
+}
+
+impl NoticeQueue {
+    /// Adds a notice of our own, which is short.
+    pub(crate) fn push(&mut self, notice: Notice) {
+        if self.notices.len() < NOTICES_MAX {
+            self.notices.push(notice);
+        }
+    }
+
+    /// Adds a notice of a user's code, which may have any length.
+    pub(crate) fn raise(&mut self, notice: Notice, pool: &Arc<dyn MemoryPool>) -> Result<(), SqlError> {
+        if self.notices.len() >= NOTICES_MAX {
+            return Ok(());
+        }
+        // Twice, since the texts are copied into the connection's output.
+        let bytes = self.raised_bytes + 2 * (notice.message.len() + notice.hint.as_ref().map_or(0, String::len));
+        if bytes > NOTICE_BYTES_UNRESERVED {
+            let memory = self.memory.get_or_insert_with(|| MemoryConsumer::new("notices").register(pool));
+            memory.try_resize(bytes).map_err(|_| {
+                SqlError::new("53200", "out of memory")
+                    .with_detail("The notices of a statement are held until its end.")
+                    .with_hint("Raise fewer notices, or set \"client_min_messages\" above their level.")
+            })?;
+        }
+        self.raised_bytes = bytes;
+        self.notices.push(notice);
+        Ok(())
+    }
+
+    pub(crate) fn take(&mut self) -> Vec<Notice> {
+        std::mem::take(self).notices
+    }
+}
 
 /// A NOTICE or WARNING, which is sent before the result.
 #[derive(Clone, Debug, PartialEq, Eq)]

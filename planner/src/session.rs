@@ -62,6 +62,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use datafusion::catalog::TableProvider;
+use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::{Encoding, Format};
 use meridian_proto::{CatalogVersion, SqlType};
@@ -310,7 +311,7 @@ impl Session {
     }
 
     pub fn take_notices(&mut self) -> Vec<Notice> {
-        let notices = std::mem::take(&mut *self.notices.lock().unwrap_or_else(PoisonError::into_inner));
+        let notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner).take();
         if notices.is_empty() {
             return notices;
         }
@@ -342,6 +343,11 @@ impl Session {
     #[must_use]
     pub fn statement_timeout(&self) -> Option<Duration> {
         self.settings().statement_timeout()
+    }
+
+    /// The pool from which the session's statements reserve memory.
+    pub(crate) fn memory_pool(&self) -> Arc<dyn MemoryPool> {
+        Arc::clone(&self.gateway.runtime.memory_pool)
     }
 
     /// The value of an integer parameter in the parameter's own unit.

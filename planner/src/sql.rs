@@ -7,6 +7,8 @@ mod missing;
 pub(crate) mod walk;
 
 pub(crate) mod errors;
+mod expansion;
+mod long_lists;
 pub(crate) mod tokens;
 mod dialect;
 mod spellings;

@@ -6,8 +6,12 @@ use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 use arrow::array::RecordBatch;
+use arrow::compute::concat_batches;
+use arrow::datatypes::SchemaRef;
+use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_proto::rows::batch_bytes;
 use tokio::sync::OwnedSemaphorePermit;
 use tokio_util::sync::CancellationToken;
 
@@ -21,6 +25,8 @@ use crate::sql::errors::canceled;
 
 /// How long a client may leave received rows without asking for more. After that, another statement gets the turn.
 const UNASKED_MAX: Duration = Duration::from_millis(200);
+/// Bytes of collected rows that need no reservation, so that short results pass beside a full pool.
+const UNRESERVED_BYTES: usize = 1 << 20;
 
 /// Awaits `work`, but drops it when the statement is cancelled.
 pub(crate) async fn cancellable<T, E: Into<SqlError>>(
@@ -120,6 +126,37 @@ fn with_cancel(rows: RowStream, cancel: CancellationToken) -> RowStream {
 /// A stream of rows that are in memory already.
 pub(crate) fn ready(batch: RecordBatch) -> RowStream {
     Box::pin(stream::once(async move { Ok(batch) }))
+}
+
+/// Like [`ready`], for rows that stay counted until the stream is dropped.
+pub(crate) fn ready_within(batch: RecordBatch, memory: MemoryReservation) -> RowStream {
+    ready(batch)
+        .inspect(move |_| {
+            let _counted = &memory;
+        })
+        .boxed()
+}
+
+/// All rows of a stream as one batch, and the reservation that counts them.
+pub(crate) async fn collect(
+    mut rows: RowStream,
+    schema: &SchemaRef,
+    gateway: &GatewayContext,
+) -> Result<(RecordBatch, MemoryReservation), SqlError> {
+    let memory = MemoryConsumer::new("collected rows").register(&gateway.runtime.memory_pool);
+    let reserve = |bytes: usize| memory.try_resize(bytes.saturating_sub(UNRESERVED_BYTES));
+    let (mut batches, mut bytes) = (Vec::new(), 0);
+    while let Some(batch) = rows.try_next().await? {
+        bytes += batch_bytes(&batch);
+        reserve(bytes)?;
+        batches.push(batch);
+    }
+    drop(rows);
+    // Several batches are copied into one.
+    reserve(bytes * batches.len().min(2))?;
+    let all = concat_batches(schema, &batches)?;
+    reserve(bytes)?;
+    Ok((all, memory))
 }
 
 #[cfg(test)]

@@ -21,11 +21,13 @@ use datafusion::physical_plan::joins::utils::JoinFilter;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::StreamExt;
+use meridian_fragment::inherit_account;
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
+use super::windows::counted;
 use crate::error::SqlError;
 use crate::outcome::RowStream;
 
@@ -78,7 +80,8 @@ fn multiplies(plan: &dyn ExecutionPlan) -> bool {
         || matches!(name, "GapFillExec" | "LazyMemoryExec" | "RecursiveQueryExec" | "SeriesExec" | "UnnestExec")
 }
 
-/// The same plan, but its heavy operators yield at every batch and end soon after `cancel`.
+/// The same plan, but its heavy operators yield at every batch and end soon after `cancel`, and its
+/// windows count their memory.
 pub(crate) fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken) -> Result<Arc<dyn ExecutionPlan>> {
     if !is_heavy(plan.as_ref()) {
         return Ok(plan);
@@ -87,7 +90,7 @@ pub(crate) fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken
         if !multiplies(node.as_ref()) {
             return Ok(Transformed::no(node));
         }
-        let node = with_stop(node, cancel)?;
+        let node = counted(with_stop(node, cancel)?);
         Ok(Transformed::yes(Arc::new(CooperativeExec::new(node)) as Arc<dyn ExecutionPlan>))
     });
     rewritten.map(|rewritten| rewritten.data)
@@ -174,9 +177,14 @@ impl Hash for Stop {
 
 /// Runs a plan on the threads for heavy plans. Dropping the stream ends the plan at its next yield.
 pub(crate) fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threads: &HeavyThreads) -> RowStream {
-    let Some(threads) = threads.handle() else { return Box::pin(futures::stream::empty()) };
+    let Some(threads) = threads.handle().cloned() else { return Box::pin(futures::stream::empty()) };
+    // Begun by the first request for rows, so that the memory of a cursor's query is charged to its FETCH.
+    futures::stream::once(async move { spawn(plan, context, &threads) }).flatten().boxed()
+}
+
+fn spawn(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threads: &Handle) -> RowStream {
     let (sender, receiver) = mpsc::channel(BATCHES_MAX);
-    let task = Task(threads.spawn(async move {
+    let task = Task(threads.spawn(inherit_account(async move {
         let mut rows = match execute_stream(plan, context) {
             Ok(rows) => rows,
             Err(error) => {
@@ -190,7 +198,7 @@ pub(crate) fn run(plan: Arc<dyn ExecutionPlan>, context: Arc<TaskContext>, threa
                 return;
             }
         }
-    }));
+    })));
     Box::pin(futures::stream::unfold(Some((receiver, task)), |running| async move {
         let (mut receiver, mut task) = running?;
         match receiver.recv().await {

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,6 +24,7 @@ use crate::outcome::Outcome;
 use crate::schedule::{after_failure, after_success, length_us};
 use crate::session::{Session, meta_deadline};
 use crate::sql::functions::session::clock_us;
+use crate::supervision::Supervision;
 
 /// Wait before a call to the meta group is repeated.
 const PAUSE: Duration = Duration::from_millis(500);
@@ -100,8 +102,10 @@ async fn execute(context: &Arc<GatewayContext>, job: &Job, lost: &CancellationTo
     let mut session = Session::new(Arc::clone(context), owner, DATABASE.to_owned(), settings)?;
     let cancel = CancellationToken::new();
     let longest = u64::try_from(length_us(job.schedule.runtime_max)).ok().filter(|us| *us > 0);
+    let supervision = Supervision::begin(cancel.clone(), longest.map(Duration::from_micros), session.memory_pool());
+    let supervised = async { supervision.run(pin!(run_statement(&mut session, &statement, &cancel))).await };
     let ended = tokio::select! {
-        ended = run_statement(&mut session, &statement, &cancel) => ended,
+        ended = supervised => ended.map_err(|error| supervision.failure().unwrap_or(error)),
         () = sleep(Duration::from_micros(longest.unwrap_or_default())), if longest.is_some() => {
             Err(SqlError::new("57014", "canceling job due to max_runtime"))
         }

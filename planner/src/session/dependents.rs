@@ -22,6 +22,7 @@ use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::sql::statement::Name;
 use crate::sql::syntax::parse_query_text;
 use crate::sql::views::map_relations;
+use crate::supervision::uninterrupted;
 
 impl Session {
     pub(super) async fn remove_tables(
@@ -193,7 +194,7 @@ impl Session {
         let mut catalog =
             StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..catalog.unchecked() };
         Arc::make_mut(&mut catalog.overlay).altered.insert(table.id, Arc::new(table.clone()));
-        let plan = self.planning(&catalog).query(parse_query_text(query).ok()?.as_ref(), &[]).ok()?;
+        let plan = uninterrupted(|| self.planning(&catalog).query(parse_query_text(query).ok()?.as_ref(), &[]).ok())?;
         Some(plan.schema().field_names())
     }
 

@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
-use arrow::array::{Array, AsArray, RecordBatch};
-use arrow::compute::concat_batches;
+use arrow::array::{Array, AsArray, RecordBatch, UInt64Array};
+use arrow::compute::take_record_batch;
 use arrow::datatypes::Int64Type;
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::LockWait;
@@ -22,7 +22,7 @@ use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, has_hidden};
 use crate::outcome::Outcome;
 use crate::sql::locking::{LockingQuery, RowWait};
-use crate::stream::ready;
+use crate::stream::{collect, ready_within, start};
 
 /// The rows of a query, each followed by the rows of the tables to lock.
 struct Candidates {
@@ -57,7 +57,9 @@ impl Session {
         let tables: Vec<Arc<Table>> = locked.into_iter().map(|(_, table)| table).collect();
         let width = columns.len() - tables.iter().map(|table| table.schema.columns.len()).sum::<usize>();
         let (offset, limit) = self.window(query, &catalog, parameters, cancel).await?;
-        let candidates = Candidates { rows: self.all_rows(plan, cancel).await?, width, tables, moment };
+        let schema = plan.schema();
+        let (rows, memory) = collect(start(plan, &self.gateway, cancel)?, &schema, &self.gateway).await?;
+        let candidates = Candidates { rows, width, tables, moment };
         let skips_changed = !self.keeps_snapshot();
         let mut keeper = self.keeper(None, &catalog, candidates.moment.command, cancel);
         keeper.is_shared = query.is_shared;
@@ -71,7 +73,7 @@ impl Session {
         commit_own(self.give_back(keeper)).await?;
         let rows = kept?.project(&(0..width).collect::<Vec<_>>())?;
         columns.truncate(width);
-        Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready(rows), tag: "SELECT" })
+        Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
     }
 
     /// OFFSET and LIMIT of SKIP LOCKED.
@@ -118,15 +120,14 @@ impl Candidates {
             if kept.len() >= offset.saturating_add(limit) {
                 break;
             }
-            let one = self.rows.slice(row, 1);
-            match self.lock(keeper, &one).await {
-                Ok(None) => kept.push(one),
+            match self.lock(keeper, &self.rows.slice(row, 1)).await {
+                Ok(None) => kept.push(row as u64),
                 Ok(Some(_)) => {}
                 Err(error) if error.sqlstate == "40001" && skips_changed => {}
                 Err(error) => return Err(error),
             }
         }
-        Ok(concat_batches(self.rows.schema_ref(), kept.iter().skip(offset))?)
+        Ok(take_record_batch(&self.rows, &UInt64Array::from_iter_values(kept.into_iter().skip(offset)))?)
     }
 
     /// Locks rows in all tables. Returns the table in which another transaction's lock is in the way.

@@ -3,12 +3,11 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
-use futures::{StreamExt, TryStreamExt, stream};
+use futures::{StreamExt, stream};
 use meridian_client::cluster::CatalogView;
 use meridian_proto::SqlType;
 use tokio::time::Instant;
@@ -37,7 +36,7 @@ use crate::sql::functions::session::clock_us;
 use crate::sql::parameters::with_places;
 use crate::sql::plan::{Planning, bind};
 use crate::sql::statement::{ExplainOptions, Query, Statement};
-use crate::stream::{cancellable, check, start};
+use crate::stream::{cancellable, check, collect, start};
 
 /// A query that is ready to be executed.
 pub(super) struct PlannedQuery {
@@ -246,8 +245,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<RecordBatch, SqlError> {
         let schema = plan.schema();
-        let batches: Vec<RecordBatch> = start(plan, &self.gateway, cancel)?.try_collect().await?;
-        Ok(concat_batches(&schema, &batches)?)
+        Ok(collect(start(plan, &self.gateway, cancel)?, &schema, &self.gateway).await?.0)
     }
 
     /// Plans a query, with a cached plan if there is one.

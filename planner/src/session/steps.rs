@@ -4,10 +4,8 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use arrow::compute::concat_batches;
 use arrow::datatypes::{Field, Schema};
 use datafusion::scalar::ScalarValue;
-use futures::TryStreamExt;
 use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
@@ -18,7 +16,7 @@ use super::statement::{Described, learn_all};
 use crate::error::SqlError;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::sql::writes::{Steps, step_name};
-use crate::stream::ready;
+use crate::stream::{collect, ready_within};
 
 impl Session {
     pub(super) async fn run_steps(
@@ -42,13 +40,16 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
+        let mut reservations = Vec::new();
         for step in &steps.steps {
             let rows = match self.dispatch(step, parameters, cancel).await? {
                 Outcome::Rows { columns, schema, rows, .. } => {
                     let fields =
                         schema.fields().iter().zip(columns).map(|(field, of)| Field::clone(field).with_name(of.name));
                     let schema = Arc::new(Schema::new(fields.collect::<Vec<_>>()));
-                    concat_batches(&schema, &rows.try_collect::<Vec<_>>().await?)?
+                    let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
+                    reservations.push(memory);
+                    rows
                 }
                 _ => no_rows(None),
             };
@@ -57,8 +58,8 @@ impl Session {
         match self.dispatch(&steps.last, parameters, cancel).await? {
             // The rows are read before the commit, so that their errors undo the steps.
             Outcome::Rows { columns, schema, rows, tag } => {
-                let rows = ready(concat_batches(&schema, &rows.try_collect::<Vec<_>>().await?)?);
-                Ok(Outcome::Rows { columns, schema, rows, tag })
+                let (rows, memory) = collect(rows, &schema, &self.gateway).await?;
+                Ok(Outcome::Rows { columns, schema, rows: ready_within(rows, memory), tag })
             }
             outcome => Ok(outcome),
         }

@@ -43,7 +43,7 @@ impl Session {
         rows: Range<usize>,
         parameters: &[ScalarValue],
     ) -> Result<RecordBatch, SqlError> {
-        let mut planned = Vec::new();
+        let (mut planned, mut computed) = (Vec::new(), Computed::new());
         for row in rows.clone() {
             for (index, position) in maker.given.iter().enumerate() {
                 let column = &maker.table.schema.columns[*position];
@@ -52,11 +52,14 @@ impl Session {
                     let expr = values.expression(row, index).transpose().or_else(default).transpose()?;
                     planned.extend(expr.map(|expr| ((row, index), column, expr)));
                 }
+                if planned.len() == CELLS_PER_PLAN {
+                    computed.extend(Box::pin(self.compute(sink, &planned, parameters)).await?);
+                    planned.clear();
+                }
             }
         }
-        let mut computed = Computed::new();
-        for cells in planned.chunks(CELLS_PER_PLAN) {
-            computed.extend(Box::pin(self.compute(sink, cells, parameters)).await?);
+        if !planned.is_empty() {
+            computed.extend(Box::pin(self.compute(sink, &planned, parameters)).await?);
         }
         let cells = Cells { values, rows: rows.clone(), computed, parameters, format: self.format() };
         let columns = maker

@@ -14,6 +14,7 @@ use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, Materiali
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use datafusion::sql::sqlparser::ast::TableFactor;
 
+use super::expansion::check_size;
 use super::keys::mark_jsonb_cases;
 
 /// Plans a relation as DataFusion does, without its dependencies. Each statement needs its own.
@@ -32,7 +33,9 @@ impl RelationPlanner for IndependentRelations {
         if self.is_passing.fetch_not(Ordering::Relaxed) {
             return Ok(RelationPlanning::Original(Box::new(relation)));
         }
-        let plan = forget(mark_jsonb_cases(context.plan(relation)?)?)?.data;
+        let plan = context.plan(relation)?;
+        check_size(&plan)?;
+        let plan = forget(mark_jsonb_cases(plan)?)?.data;
         Ok(RelationPlanning::Planned(Box::new(PlannedRelation::new(plan, None))))
     }
 }

@@ -11,6 +11,8 @@ use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::Token;
 
+use crate::supervision::checkpoint;
+
 /// Number of expressions that the parser may begin per token of a statement. No sensible statement needs that many; a
 /// parser that exceeds it keeps backtracking. `STEPS_MIN` is the limit of short statements.
 const STEPS_PER_TOKEN: usize = 16;
@@ -54,6 +56,7 @@ impl Postgres {
         parser.expect_keyword(Keyword::AND)?;
         let high = parser.parse_subexpr(self.prec_value(Precedence::Between))?;
         let negated = between.is_negated;
+        checkpoint();
         let in_order = |low: &Expr, high: &Expr| {
             let [expr, low, high] = [expr, low, high].map(|expr| Box::new(expr.clone()));
             Expr::Between { expr, negated, low, high }
@@ -97,6 +100,7 @@ impl Dialect for Postgres {
     }
 
     fn parse_prefix(&self, parser: &mut Parser) -> Option<Result<Expr, ParserError>> {
+        checkpoint();
         let take = |left: usize| left.checked_sub(1);
         let taken = self.steps_left.fetch_update(Ordering::Relaxed, Ordering::Relaxed, take);
         if taken.is_err() {

@@ -9,9 +9,12 @@ use meridian_proto::SqlType;
 use super::change::{has_query, is_default, parameter_number};
 use super::syntax::parse_expression;
 use crate::error::SqlError;
+use crate::supervision::checkpoint;
 
 /// Longest name of a type in a cast that is read without the parser: `timestamp without time zone`.
 const CAST_BYTES_MAX: usize = 27;
+/// Number of cells between two checkpoints.
+const CHECKPOINT_CELLS: usize = 1024;
 
 #[derive(Clone, Debug, Default)]
 pub struct Values {
@@ -104,6 +107,9 @@ impl Values {
                 return None;
             }
             self.cells.push(cell);
+            if self.cells.len().is_multiple_of(CHECKPOINT_CELLS) {
+                checkpoint();
+            }
             let Some(next) = rest.strip_prefix(',') else { break };
             rest = next;
         }

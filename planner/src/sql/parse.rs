@@ -30,14 +30,17 @@ use super::vacuum::{cluster, reindex, vacuum};
 use super::{change, create_table, roles, sequences, table_change, writes};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
+use crate::supervision::{checkpoint, interruptible};
 
 /// Parses a text with any number of statements.
 pub(crate) fn parse(text: &str) -> Result<Vec<Statement>, SqlError> {
-    if let Some(insert) = writes::plain_insert(text) {
-        return Ok(vec![insert]);
-    }
-    let pieces = split(tokenize(text)?);
-    pieces.iter().map(|tokens| parse_tokens(text, tokens)).collect()
+    interruptible(|| {
+        if let Some(insert) = writes::plain_insert(text) {
+            return Ok(vec![insert]);
+        }
+        let pieces = split(tokenize(text)?);
+        pieces.iter().map(|tokens| parse_tokens(text, tokens)).collect()
+    })
 }
 
 impl Query {
@@ -46,7 +49,7 @@ impl Query {
         if let Some(tree) = self.tree.get() {
             return Ok(Arc::clone(tree));
         }
-        let tree = parse_query_text(self.cut().map_or("", |cut| cut.text()))?;
+        let tree = interruptible(|| parse_query_text(self.cut().map_or("", |cut| cut.text())))?;
         Ok(Arc::clone(self.tree.get_or_init(|| tree)))
     }
 }
@@ -68,6 +71,7 @@ fn is_dumped_rule(cursor: &Cursor) -> bool {
 }
 
 fn parse_tokens(text: &str, tokens: &[TokenWithSpan]) -> Result<Statement, SqlError> {
+    checkpoint();
     refused(parse_statement(&mut Cursor::new(text, tokens)))
 }
 

@@ -45,6 +45,7 @@ use super::dependencies::IndependentRelations;
 use super::enums::Enums;
 use super::environment::Environment;
 use super::errors::{external, is_field_access};
+use super::expansion::{check_casts, check_size};
 use super::floats::Floats;
 use super::from::{self, PlannedColumns};
 use super::functions::coalesce::coalesce;
@@ -60,6 +61,7 @@ use super::guards::guard_plan;
 use super::holes::{HoleTypes, Opening};
 use super::identifiers::{Identifiers, Objects, write_out};
 use super::lateral_sets::LateralSets;
+use super::long_lists::halve_long_lists;
 use super::missing::{is_rewritten, unknown_function};
 use super::multisets::Multisets;
 use super::names::{HIDDEN, shown};
@@ -68,7 +70,7 @@ use super::numeric_plans::Numerics;
 use super::numerics::narrow_value;
 use super::only::exclude_chunks;
 use super::operators::{Operators, Types};
-use super::optimizer::optimizer_rules;
+use super::optimizer::{optimizer_rules, physical_rules};
 use super::recursion::RecursiveTerms;
 use super::rewrite::summaries::prefer_accessors;
 use super::rewrite::{rewrite_expression, rewrite_query};
@@ -83,6 +85,7 @@ use super::values::unify_values;
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::outcome::OutputColumn;
+use crate::supervision::{checkpoint, interruptible};
 
 /// Number of partitions in which a gateway executes a query in parallel.
 const PARTITIONS: usize = 2;
@@ -245,6 +248,7 @@ pub(crate) fn base_state(runtime: Arc<RuntimeEnv>, planner: Arc<dyn QueryPlanner
         .with_window_functions(SessionStateDefaults::default_window_functions())
         .with_table_function_list(SessionStateDefaults::default_table_functions())
         .with_optimizer_rules(optimizer_rules())
+        .with_physical_optimizer_rules(physical_rules())
         .build()
 }
 
@@ -369,6 +373,10 @@ impl<'a> Planning<'a> {
 
     /// Plans a query, without analyzer rules. `types` are the types of the parameters, as far as they are known.
     pub(crate) fn query(&self, query: &ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan, SqlError> {
+        interruptible(|| self.unchecked_query(query, types).and_then(|plan| Ok(check_size(&plan).map(|()| plan)?)))
+    }
+
+    fn unchecked_query(&self, query: &ast::Query, types: &[Option<SqlType>]) -> Result<LogicalPlan, SqlError> {
         let bound = self.with_user_calls(query)?;
         let query = bound.as_ref().unwrap_or(query);
         let settled = from::settle(query, &PlannedColumns { planning: self, types })?;
@@ -460,7 +468,7 @@ impl<'a> Planning<'a> {
     /// Coerces types, and gives the plan PostgreSQL's semantics.
     pub(crate) fn analyze(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
         let objects = self.relations.objects();
-        let plan = self.analyzed(plan, &objects)?;
+        let plan = interruptible(|| self.analyzed(plan, &objects))?;
         Ok(write_out(plan, &objects)?)
     }
 
@@ -483,7 +491,7 @@ impl<'a> Planning<'a> {
             Arc::new(Decorrelate),
         ];
         let analyzer = Analyzer::with_rules(rules);
-        Ok(analyzer.execute_and_check(plan, self.base.config_options(), |_, _| {})?)
+        Ok(analyzer.execute_and_check(plan, self.base.config_options(), |_, _| checkpoint())?)
     }
 
     pub(crate) fn optimize(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
@@ -494,8 +502,9 @@ impl<'a> Planning<'a> {
     }
 
     fn optimized(&self, plan: LogicalPlan) -> Result<LogicalPlan, SqlError> {
-        let plan = self.base.optimizer().optimize(plan, self.base, |_, _| {})?;
-        Ok(guard_plan(project_awaited_keys(with_null_keys(plan, self.base)?)?)?)
+        let plan = interruptible(|| Ok(self.base.optimizer().optimize(plan, self.base, |_, _| {})?))?;
+        check_casts(&plan)?;
+        Ok(halve_long_lists(guard_plan(project_awaited_keys(with_null_keys(plan, self.base)?)?)?)?)
     }
 
     /// Coerces the types of an expression without columns.

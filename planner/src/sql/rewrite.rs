@@ -103,6 +103,7 @@ impl VisitorMut for Rewriter {
     fn pre_visit_query(&mut self, query: &mut Query) -> ControlFlow<Self::Break> {
         flow(drops::check_query(query))?;
         volatile::materialize(query);
+        super::expansion::share_ctes(query);
         flow(values::select_rows(query).and_then(|()| sorted_names::rename_inner(query)))
     }
 

@@ -5,6 +5,7 @@ use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError};
 
 use crate::error::SqlError;
+use crate::supervision::{checkpoint, checkpoint_before};
 
 /// Maximum number of operators in one expression. Each of them adds a level to the tree, which later passes traverse
 /// recursively.
@@ -15,10 +16,16 @@ const ARITHMETIC_MAX: usize = 250;
 
 /// The tokens of a text, without white space and comments.
 pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
-    let mut tokens = Tokenizer::new(&PostgreSqlDialect {}, text)
-        .tokenize_with_location()
+    let mut tokens = Vec::new();
+    let checked = |token| {
+        checkpoint();
+        token
+    };
+    Tokenizer::new(&PostgreSqlDialect {}, text)
+        .tokenize_with_location_into_buf_with_mapper(&mut tokens, checked)
         .map_err(|error| tokenizer_error(text, &error))?;
     tokens.retain(|token| !matches!(token.token, Token::Whitespace(_)));
+    tokens.shrink_to_fit();
     if let Some(token) = tokens.iter().find(|token| is_hexadecimal_number(text, token)) {
         let number = slice(text, token, token);
         let message = format!("trailing junk after numeric literal at or near \"{number}\"");
@@ -28,6 +35,8 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
         tokens = tokens.into_iter().flat_map(apart).collect();
     }
     check_depth(&tokens)?;
+    // The tokens are copied for each statement, and twice for the parser.
+    checkpoint_before(3 * size_of_val(tokens.as_slice()));
     Ok(tokens)
 }
 

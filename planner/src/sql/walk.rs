@@ -8,12 +8,20 @@ use datafusion::sql::sqlparser::ast::{
     Visit, VisitMut, Visitor, VisitorMut,
 };
 
+use crate::supervision::checkpoint;
+
+/// Number of visits between two checkpoints of a walk.
+const CHECKPOINT_STEPS: u32 = 64;
+
 pub(crate) trait Walk: Visit {
     fn walk<V: Visitor>(&self, visitor: &mut V) -> ControlFlow<V::Break> {
-        let mut caught = Caught { visitor, end: ControlFlow::Continue(()) };
+        let mut caught = Caught { visitor, end: ControlFlow::Continue(()), steps: 0 };
         #[expect(clippy::disallowed_methods, reason = "the one reading walk")]
-        let _ = self
-            .visit(&mut Caught::<dyn Visitor<Break = ()>, ()> { visitor: &mut caught, end: ControlFlow::Continue(()) });
+        let _ = self.visit(&mut Caught::<dyn Visitor<Break = ()>, ()> {
+            visitor: &mut caught,
+            end: ControlFlow::Continue(()),
+            steps: 0,
+        });
         caught.end
     }
 }
@@ -22,11 +30,12 @@ impl<T: Visit> Walk for T {}
 
 pub(crate) trait WalkMut: VisitMut {
     fn walk_mut<V: VisitorMut>(&mut self, visitor: &mut V) -> ControlFlow<V::Break> {
-        let mut caught = Caught { visitor, end: ControlFlow::Continue(()) };
+        let mut caught = Caught { visitor, end: ControlFlow::Continue(()), steps: 0 };
         #[expect(clippy::disallowed_methods, reason = "the one changing walk")]
         let _ = self.visit(&mut Caught::<dyn VisitorMut<Break = ()>, ()> {
             visitor: &mut caught,
             end: ControlFlow::Continue(()),
+            steps: 0,
         });
         caught.end
     }
@@ -55,6 +64,16 @@ pub(crate) fn visit_relations<B>(tree: &impl Visit, each: impl FnMut(&ObjectName
 struct Caught<'a, V: ?Sized, B> {
     visitor: &'a mut V,
     end: ControlFlow<B>,
+    steps: u32,
+}
+
+impl<V: ?Sized, B> Caught<'_, V, B> {
+    fn step(&mut self) {
+        self.steps = (self.steps + 1) % CHECKPOINT_STEPS;
+        if self.steps == 0 {
+            checkpoint();
+        }
+    }
 }
 
 macro_rules! forward {
@@ -62,6 +81,7 @@ macro_rules! forward {
         impl<V: Visitor<Break = B> + ?Sized, B> Visitor for Caught<'_, V, B> {
             type Break = ();
             $($(fn $method(&mut self, node: &$node) -> ControlFlow<()> {
+                self.step();
                 self.visitor.$method(node).map_break(|reason| self.end = ControlFlow::Break(reason))
             })*)*
         }
@@ -69,6 +89,7 @@ macro_rules! forward {
         impl<V: VisitorMut<Break = B> + ?Sized, B> VisitorMut for Caught<'_, V, B> {
             type Break = ();
             $($(fn $method(&mut self, node: &mut $node) -> ControlFlow<()> {
+                self.step();
                 self.visitor.$method(node).map_break(|reason| self.end = ControlFlow::Break(reason))
             })*)*
         }

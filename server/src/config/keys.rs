@@ -58,6 +58,12 @@ pub const KEYS: &[Key] = &[
         default: "",
         meaning: "this node's folder from `meridian cert`: TLS for nodes and clients; empty: nodes trust every caller",
     },
+    Key {
+        name: "node.memory",
+        form: Form::Bytes,
+        default: "0",
+        meaning: "most memory of the process, from which the default budgets follow; 0: the machine's or the cgroup's",
+    },
     Key { name: "sql.listen", form: Form::Address, default: "127.0.0.1:5433", meaning: "PostgreSQL protocol" },
     Key {
         name: "sql.advertise",
@@ -69,7 +75,7 @@ pub const KEYS: &[Key] = &[
         name: "sql.memory",
         form: Form::Bytes,
         default: "0",
-        meaning: "memory for running statements of an access node; 0: a quarter of the machine's",
+        meaning: "memory for running statements of an access node; 0: a quarter of node.memory",
     },
     Key {
         name: "sql.temporary_files",
@@ -81,7 +87,7 @@ pub const KEYS: &[Key] = &[
         name: "sql.message_memory",
         form: Form::Bytes,
         default: "128MiB",
-        meaning: "memory for long messages of all SQL clients; a message that it cannot hold is refused",
+        meaning: "memory for long messages of all SQL clients; a message that it cannot hold is refused; the default shrinks to fit node.memory",
     },
     Key {
         name: "sql.certificate",
@@ -180,7 +186,7 @@ pub const KEYS: &[Key] = &[
         name: "data.memtable",
         form: Form::Bytes,
         default: "256MiB",
-        meaning: "memory for rows of a shard that are not in segments yet",
+        meaning: "memory for rows of a shard that are not in segments yet; the default shrinks to fit node.memory",
     },
     Key {
         name: "data.flush_after",
@@ -198,19 +204,19 @@ pub const KEYS: &[Key] = &[
         name: "data.scan_memory",
         form: Form::Bytes,
         default: "256MiB",
-        meaning: "memory for rows that scans of a shard have decoded, and as much again for what they compute of them",
+        meaning: "memory for rows that scans of a shard have decoded, and as much again for what they compute of them; the default shrinks to fit node.memory",
     },
     Key {
         name: "data.rewrite_memory",
         form: Form::Bytes,
         default: "256MiB",
-        meaning: "memory of a shard's compaction and compression",
+        meaning: "memory of a shard's compaction and compression; the default shrinks to fit node.memory",
     },
     Key {
         name: "data.page_cache",
         form: Form::Bytes,
         default: "128MiB",
-        meaning: "memory for pages of a shard's segments that may be read again; 0: none",
+        meaning: "memory for pages of a shard's segments that may be read again; 0: none; the default shrinks to fit node.memory",
     },
     Key {
         name: "data.memory_wait",

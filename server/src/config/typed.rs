@@ -6,6 +6,7 @@ use std::time::Duration;
 use meridian_datanode::ReplicationOptions;
 
 use super::layers::{Origin, Settings};
+use super::memory::MemoryKeys;
 use crate::failure::Failure;
 
 /// The configuration of a process.
@@ -20,9 +21,8 @@ pub struct Config {
     pub sql_listen: String,
     /// Address for SQL that other nodes are told; `None` for the address to which `sql_listen` was bound.
     pub sql_advertise: Option<String>,
-    pub sql_memory_bytes: usize,
+    pub memory: MemoryKeys,
     pub temporary_bytes_max: u64,
-    pub message_bytes_max: usize,
     /// PEM files for TLS; `None` for no TLS.
     pub sql_certificate: Option<PathBuf>,
     pub sql_key: Option<PathBuf>,
@@ -45,11 +45,6 @@ pub struct Config {
     pub admin_listen: String,
     /// Number of shards; 0 for one per core.
     pub shards: u16,
-    pub memtable_bytes_max: usize,
-    pub scan_bytes_max: usize,
-    pub rewrite_bytes_max: usize,
-    /// Memory for cached pages; 0 for no cache.
-    pub page_cache_bytes_max: usize,
     pub memory_wait: Duration,
     pub history: Duration,
     pub flush_age: Duration,
@@ -74,6 +69,8 @@ const BLOCK_BYTES: usize = 4096;
 const NAME_BYTES_MAX: usize = 63;
 /// Most connections, as in PostgreSQL. A process number has room for four times as many.
 const CONNECTIONS_MAX: usize = 262_143;
+/// Least memory of a node. An idle process needs a good part of it.
+const NODE_BYTES_MIN: u64 = 64 << 20;
 /// Longest wait for memory. Clients and intermediate nodes give up before that.
 const MEMORY_WAIT_MAX: Duration = Duration::from_secs(60);
 
@@ -101,9 +98,8 @@ impl Config {
             certs: path(settings, "node.certs"),
             sql_listen: settings.text("sql.listen"),
             sql_advertise: Some(settings.text("sql.advertise")).filter(|address| !address.is_empty()),
-            sql_memory_bytes: sql_memory(settings)?,
+            memory: MemoryKeys::read(settings),
             temporary_bytes_max: settings.count("sql.temporary_files"),
-            message_bytes_max: number(settings, "sql.message_memory")?,
             sql_certificate: path(settings, "sql.certificate"),
             sql_key: path(settings, "sql.key"),
             sql_client_ca: path(settings, "sql.client_ca"),
@@ -122,10 +118,6 @@ impl Config {
             grpc_listen: Some(settings.text("grpc.listen")).filter(|address| !address.is_empty()),
             admin_listen: settings.text("admin.listen"),
             shards: number(settings, "data.shards")?,
-            memtable_bytes_max: number(settings, "data.memtable")?,
-            scan_bytes_max: number(settings, "data.scan_memory")?,
-            rewrite_bytes_max: number(settings, "data.rewrite_memory")?,
-            page_cache_bytes_max: number(settings, "data.page_cache")?,
             memory_wait: Duration::from_millis(settings.count("data.memory_wait")),
             history: Duration::from_millis(settings.count("data.history")),
             flush_age: Duration::from_millis(settings.count("data.flush_after")),
@@ -165,13 +157,11 @@ impl Config {
                 format!("must be at least two heartbeats (`cluster.heartbeat` is {heartbeat}ms) and at most 1h");
             return wrong("cluster.dead_after", &reason);
         }
-        for (key, bytes) in [
-            ("sql.message_memory", self.message_bytes_max),
-            ("data.memtable", self.memtable_bytes_max),
-            ("data.scan_memory", self.scan_bytes_max),
-            ("data.rewrite_memory", self.rewrite_bytes_max),
-        ] {
-            if bytes < 1 << 20 {
+        if (1..NODE_BYTES_MIN).contains(&settings.count("node.memory")) {
+            return wrong("node.memory", "must be 0 or at least 64MiB");
+        }
+        for key in ["sql.message_memory", "data.memtable", "data.scan_memory", "data.rewrite_memory"] {
+            if settings.count(key) < 1 << 20 {
                 return wrong(key, "must be at least 1MiB");
             }
         }
@@ -253,26 +243,9 @@ impl Role {
     }
 }
 
-/// Memory for SQL; a quarter of the machine's memory by default.
-fn sql_memory(settings: &Settings) -> Result<usize, Failure> {
-    match number(settings, "sql.memory")? {
-        0 => Ok(machine_memory_bytes() / 4),
-        bytes => Ok(bytes),
-    }
-}
-
 fn number<T: TryFrom<u64>>(settings: &Settings, key: &str) -> Result<T, Failure> {
     T::try_from(settings.count(key))
         .map_err(|_| Failure::usage(format!("{}: `{key}` is too large", settings.origin(key))))
-}
-
-/// Physical memory, or 4 GiB where it cannot be read.
-fn machine_memory_bytes() -> usize {
-    let kib = std::fs::read_to_string("/proc/meminfo").ok().and_then(|text| {
-        let line = text.lines().find(|line| line.starts_with("MemTotal:"))?;
-        line.split_whitespace().nth(1)?.parse::<usize>().ok()
-    });
-    kib.map_or(4 << 30, |kib| kib * 1024)
 }
 
 #[cfg(test)]
@@ -311,6 +284,7 @@ mod tests {
             "--set node.name: `node.name` must have at most 63 bytes, and no control characters",
         );
         check(&[("data.scan_memory", "1000")], "--set data.scan_memory: `data.scan_memory` must be at least 1MiB");
+        check(&[("node.memory", "512")], "--set node.memory: `node.memory` must be 0 or at least 64MiB");
         check(&[("data.memory_wait", "61s")], "--set data.memory_wait: `data.memory_wait` must be at most 60s");
         check(&[("data.wal_file", "1MiB")], "");
         check(&[("data.wal_file", "4GiB")], "--set data.wal_file: `data.wal_file` must be from 1MiB to 256MiB");

@@ -20,7 +20,7 @@ use super::Node;
 use super::grpc::Services;
 use crate::admin::{Figures, Sources};
 use crate::authority::VERIFIER_FILE;
-use crate::config::{Config, Role};
+use crate::config::{Budgets, Config, Role};
 use crate::failure::Failure;
 
 /// Timeout for one attempt to get a producer number. Attempts are repeated until a leader answers.
@@ -73,7 +73,7 @@ impl Access {
         cluster: Cluster,
         waiting_room: WaitingRoom,
         calls: mpsc::Receiver<TcpStream>,
-        (temporary_files, temporary_space): (PathBuf, u64),
+        (budgets, (temporary_files, temporary_space)): (Budgets, (PathBuf, u64)),
     ) -> Result<(), Failure> {
         let producer = loop {
             let asked = cluster.meta.propose(Command::AllocateProducer, Instant::now() + PRODUCER_TIMEOUT).await;
@@ -86,7 +86,7 @@ impl Access {
         set_first_password(config, &cluster).await?;
         let transactions = Transactions::new(cluster.clone(), producer);
         let resources = StatementResources {
-            memory_bytes: config.sql_memory_bytes,
+            memory_bytes: budgets.statements,
             temporary_files,
             temporary_bytes_max: config.temporary_bytes_max.min(temporary_space),
         };
@@ -96,7 +96,7 @@ impl Access {
         let listener = waiting_room.close().await;
         let (listener, admission) =
             listener.map_err(|error| Failure::failed(format!("could not listen for SQL: {error}")))?;
-        let (message_bytes_max, connections_max) = (config.message_bytes_max, config.connections_max);
+        let (message_bytes_max, connections_max) = (budgets.messages, config.connections_max);
         let options = GatewayOptions::new(listener, context, admission);
         self.gateway = Some(gateway::start(GatewayOptions { connections_max, message_bytes_max, ..options }, calls));
         Ok(())

@@ -8,6 +8,7 @@ mod folder;
 mod grpc;
 mod handshakes;
 mod invitation;
+mod memory;
 mod ports;
 mod scheduling;
 mod security;
@@ -23,7 +24,7 @@ use serde_json::json;
 use tokio::sync::RwLock;
 
 use crate::admin::{Admin, Health, Phase, Sources};
-use crate::config::Config;
+use crate::config::{Budgets, Config};
 use crate::failure::Failure;
 use crate::signals::Stop;
 use crate::version::Version;
@@ -54,6 +55,7 @@ struct Addresses {
 /// The parts of a running node. They are added while it starts.
 struct Node {
     config: Config,
+    budgets: Budgets,
     addresses: Addresses,
     folder: DataFolder,
     channels: Channels,
@@ -85,6 +87,7 @@ pub fn run(config: Config, json: bool) -> Result<(), Failure> {
         .enable_all()
         .build()
         .map_err(|error| Failure::failed(format!("could not start: {error}")))?;
+    memory::start_guard(config.memory.limit.bytes)?;
     let node = Node::new(config, Addresses::of(&ports)?, folder, channels);
     let result = runtime.block_on(run_until_stopped(node, ports, admission, json));
     runtime.shutdown_timeout(RUNTIME_END_TIMEOUT);
@@ -150,6 +153,7 @@ impl Node {
             addresses.sql_advertised = Some(advertised.clone());
         }
         Self {
+            budgets: memory::budgets(&config, &folder),
             config,
             addresses,
             folder,
@@ -194,9 +198,8 @@ impl Node {
         }
         if let (Some(access), Some(waiting_room), Some(calls)) = (&mut self.access, waiting_room, calls) {
             self.health.set(Phase::Starting("SQL to open".to_owned()));
-            access
-                .open_sql(&self.config, &self.services, cluster, waiting_room, calls, self.folder.temporary_files()?)
-                .await?;
+            let resources = (self.budgets, self.folder.temporary_files()?);
+            access.open_sql(&self.config, &self.services, cluster, waiting_room, calls, resources).await?;
             access.set_figures(&self.sources);
         }
         self.health.set(Phase::Serving);
@@ -306,6 +309,8 @@ impl Node {
         if let Some(address) = &self.addresses.grpc {
             text.push_str(&format!("The SDK, Flight SQL and HTTP ingest are open on {address}.\n"));
         }
+        let (budgets_mib, limit) = (self.budgets.sum() >> 20, self.config.memory.limit);
+        text.push_str(&format!("Memory budgets add up to {budgets_mib} MiB of {} MiB.\n", limit.bytes >> 20));
         text.push_str("Ctrl-C stops it; the data stays.\n");
         print(&text)
     }

@@ -37,6 +37,7 @@ mod leaves;
 mod limits;
 mod long_texts;
 mod membership;
+mod memory;
 mod migrations;
 mod numerics;
 mod packages;

@@ -71,7 +71,8 @@ impl Caller {
             let mut call = Call::open(&self.door, &self.role, cancel.clone())?;
             call.session.identify(registered.pid, self.peer.address);
             call.session.attach_link(registered.link(self.peer.encryption.clone()));
-            let running = Running::start(&registered.slot, cancel, call.session.statement_timeout());
+            let running =
+                Running::start(&registered.slot, cancel, call.session.statement_timeout(), call.session.memory_pool());
             let result = watch(&running, caught(work(&mut call))).await;
             call.session.close().await;
             result.inspect_err(|_| self.door.counters.errors.add(1))
@@ -96,7 +97,8 @@ impl Call {
 
 /// Awaits `work`, and cancels it when `statement_timeout` has passed.
 async fn watch<T>(running: &Running, work: impl Future<Output = Result<T, SqlError>>) -> Result<T, SqlError> {
-    let mut work = pin!(work);
+    let work = pin!(work);
+    let mut work = pin!(running.supervise(work));
     let result = tokio::select! {
         biased;
         () = running.stopped() => work.await,

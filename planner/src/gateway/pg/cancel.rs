@@ -1,5 +1,5 @@
 //! Cancellation of statements: by a cancel request, by `statement_timeout`, because the client has disconnected, or
-//! because the node shuts down.
+//! because the node shuts down or runs out of memory.
 //!
 //! A cancel request arrives on a connection of its own. It identifies the other connection by process number and
 //! secret:
@@ -10,10 +10,11 @@
 
 use std::collections::HashMap;
 use std::future::{self, Future};
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
 use meridian_proto::{NodeId, wire};
 use rand::RngCore;
 use subtle::ConstantTimeEq;
@@ -25,6 +26,7 @@ use super::wire::Wire;
 use crate::activity::Link;
 use crate::error::SqlError;
 use crate::peers::{CONNECTION_BITS, pid_bits};
+use crate::supervision::Supervision;
 
 const CONNECTION_MASK: u32 = (1 << CONNECTION_BITS) - 1;
 /// Code that identifies a cancel request. It follows the length.
@@ -172,27 +174,48 @@ pub struct Running {
     slot: Arc<Slot>,
     stop: Stop,
     deadline: Option<Instant>,
+    supervision: Supervision,
 }
 
 impl Running {
     /// `token` belongs to the statement. A portal keeps it between two Executes.
-    pub fn start(slot: &Arc<Slot>, token: CancellationToken, timeout: Option<Duration>) -> Self {
+    pub fn start(
+        slot: &Arc<Slot>,
+        token: CancellationToken,
+        timeout: Option<Duration>,
+        pool: Arc<dyn MemoryPool>,
+    ) -> Self {
+        let supervision = Supervision::begin(token.clone(), timeout, pool);
         let stop = Stop { token, cause: Arc::default() };
         *lock(&slot.running) = Some(stop.clone());
         if slot.terminated.is_cancelled() {
             stop.press(Cause::Shutdown);
         }
-        Self { slot: Arc::clone(slot), stop, deadline: timeout.map(|timeout| Instant::now() + timeout) }
+        Self { slot: Arc::clone(slot), stop, deadline: timeout.map(|timeout| Instant::now() + timeout), supervision }
     }
 
     pub fn token(&self) -> CancellationToken {
         self.stop.token.clone()
     }
 
+    /// Parses the statement's text. The reservation counts its trees.
+    pub fn parse<T>(
+        &self,
+        parse: impl FnOnce() -> Result<T, SqlError>,
+    ) -> Result<(T, Option<MemoryReservation>), Failure> {
+        self.supervision.parse(parse).map_err(|error| self.explain(error))
+    }
+
+    /// Awaits `work` as a part of the statement: its memory is charged, and its planning can be stopped.
+    pub fn supervise<F: Future>(&self, work: Pin<&mut F>) -> impl Future<Output = F::Output> {
+        self.supervision.run(work)
+    }
+
     /// Awaits `work`. Cancels the statement if the client disconnects or the timeout expires, and then waits until
     /// `work` reacts. [`Self::explain`] translates its error afterwards.
     pub async fn watch<T>(&self, wire: &mut Wire, work: impl Future<Output = T>) -> T {
-        let mut work = pin!(work);
+        let work = pin!(work);
+        let mut work = pin!(self.supervise(work));
         // Unconstrained, because `work` is polled first and may use up the task's cooperative budget. The timer would
         // then never fire.
         let mut timeout = pin!(tokio::task::unconstrained(self.timeout()));
@@ -242,6 +265,9 @@ impl Running {
         if error.sqlstate == OUTCOME_UNKNOWN {
             return Failure::Error(error);
         }
+        if let Some(error) = self.supervision.failure() {
+            return Failure::Error(error);
+        }
         match *lock(&self.stop.cause) {
             None => Failure::Error(error),
             Some(Cause::Request) => Failure::Error(canceled("user request")),
@@ -276,10 +302,12 @@ fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
 
 #[cfg(test)]
 mod tests {
+    use datafusion::execution::memory_pool::UnboundedMemoryPool;
+
     use super::*;
 
     fn start(registered: &Registered) -> Running {
-        Running::start(&registered.slot, CancellationToken::new(), None)
+        Running::start(&registered.slot, CancellationToken::new(), None, Arc::new(UnboundedMemoryPool::default()))
     }
 
     fn explained(running: &Running) -> String {
@@ -342,7 +370,12 @@ mod tests {
     #[tokio::test]
     async fn a_statement_that_takes_too_long_is_stopped() {
         let slot = Arc::default();
-        let running = Running::start(&slot, CancellationToken::new(), Some(Duration::from_millis(5)));
+        let running = Running::start(
+            &slot,
+            CancellationToken::new(),
+            Some(Duration::from_millis(5)),
+            Arc::new(UnboundedMemoryPool::default()),
+        );
         running.stopped().await;
         assert_eq!(explained(&running), "canceling statement due to statement timeout");
     }

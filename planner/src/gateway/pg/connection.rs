@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use datafusion::execution::memory_pool::MemoryReservation;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
 
@@ -37,8 +38,8 @@ pub struct Connection<'a> {
     /// Names of prepared statements with an empty text, which the session does not store.
     pub(super) empty: HashSet<String>,
     pub(super) portals: HashMap<String, Portal>,
-    /// Memory taken by prepared statements with long texts, by name.
-    pub(super) kept: HashMap<String, Held>,
+    /// Memory taken by prepared statements with long texts, by name: for the text, and for its tree.
+    pub(super) kept: HashMap<String, (Held, Option<MemoryReservation>)>,
     /// Whether messages are skipped until the next Sync, after an error in the extended protocol.
     pub(super) skip_until_sync: bool,
     /// Whether pipelined statements have opened an implicit transaction, which Sync ends.
@@ -232,7 +233,7 @@ impl Connection<'_> {
 
     /// `token` belongs to the statement.
     pub(super) fn start(&self, token: CancellationToken) -> Running {
-        Running::start(&self.registered.slot, token, self.session.statement_timeout())
+        Running::start(&self.registered.slot, token, self.session.statement_timeout(), self.session.memory_pool())
     }
 }
 

@@ -10,6 +10,7 @@ use std::mem;
 
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
+use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_proto::SqlType;
 use tokio_util::sync::CancellationToken;
 
@@ -39,7 +40,8 @@ impl Connection<'_> {
             return Err(SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")).into());
         }
         self.session.begin_statement(Some(sql));
-        let mut statements = self.session.parse(sql)?;
+        let running = self.start(CancellationToken::new());
+        let (mut statements, tree) = running.parse(|| self.session.parse(sql))?;
         if statements.len() > 1 {
             let message = "cannot insert multiple commands into a prepared statement";
             return Err(SqlError::new("42601", message).into());
@@ -48,22 +50,21 @@ impl Connection<'_> {
             None => None,
             Some(statement) => {
                 let known: Vec<_> = oids.iter().map(|&oid| declared_type(oid)).collect();
-                let running = self.start(CancellationToken::new());
                 Some(running.guard(self.wire, self.session.prepare(statement, &known)).await?)
             }
         };
         let oids = with_catalog_types(oids, prepared.as_ref(), sql, &self.session);
-        self.keep(&name, held);
+        self.keep(&name, held, tree);
         self.save(name, Saved { prepared, oids, shown: shown_part(sql).into() })?;
         backend::parse_complete(self.wire.output());
         Ok(())
     }
 
-    fn keep(&mut self, name: &str, held: Held) {
-        if held.is_empty() {
+    fn keep(&mut self, name: &str, held: Held, tree: Option<MemoryReservation>) {
+        if held.is_empty() && tree.is_none() {
             self.kept.remove(name);
         } else {
-            self.kept.insert(name.to_owned(), held);
+            self.kept.insert(name.to_owned(), (held, tree));
         }
     }
 

@@ -19,7 +19,7 @@ impl Connection<'_> {
         self.unnamed = None;
         self.portals.remove("");
         self.session.begin_statement(Some(sql));
-        let statements = self.session.parse(sql)?;
+        let (statements, _trees) = self.start(CancellationToken::new()).parse(|| self.session.parse(sql))?;
         if statements.is_empty() {
             backend::empty_query(self.wire.output());
         }

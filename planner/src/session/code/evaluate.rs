@@ -31,6 +31,7 @@ use crate::sql::code::template::{Hole, Scope, Usage, holes_of};
 use crate::sql::plan::Relations;
 use crate::sql::statement::{Name, Statement};
 use crate::sql::syntax::parse_query_text;
+use crate::supervision::interruptible;
 
 const SELECT: &str = "SELECT ";
 /// Most compiled expressions of a session. Their texts name the types of their variables, which a loop may vary.
@@ -146,7 +147,7 @@ impl Session {
                     columns: &|_| Vec::new(),
                     on_conflict: OnConflict::Variable,
                 };
-                fill(&text, &holes_of(&text, &scope)?, &values, self, &mut Datum::literal)?
+                fill(&text, &interruptible(|| holes_of(&text, &scope))?, &values, self, &mut Datum::literal)?
             }
         };
         self.run_text(&text).await
@@ -161,7 +162,7 @@ impl Session {
             fields.iter().map(|(name, _)| name.clone()).collect()
         };
         let scope = Scope { variable: &|parts| frame.find(parts), columns: &columns, on_conflict: frame.on_conflict };
-        let holes: Arc<[Hole]> = holes_of(&sql.text, &scope)?.into();
+        let holes: Arc<[Hole]> = interruptible(|| holes_of(&sql.text, &scope))?.into();
         if self.code.cache.holes.len() >= EXPRESSIONS_MAX {
             self.code.cache.holes.clear();
         }
@@ -256,7 +257,7 @@ impl Session {
 
     /// `None` for an invalid expression, too. The query that runs instead reports the error.
     fn compile(&self, text: &str, inputs: &[Datum]) -> Option<Compiled> {
-        let query = parse_query_text(text).ok()?;
+        let query = interruptible(|| parse_query_text(text)).ok()?;
         let [item] = query.body.as_select()?.projection.as_slice() else { return None };
         let (ast::SelectItem::UnnamedExpr(expr) | ast::SelectItem::ExprWithAlias { expr, .. }) = item else {
             return None;

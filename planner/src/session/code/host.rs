@@ -4,6 +4,7 @@
 //! other function runs in a session that reads the calling statement's snapshot, and cannot write.
 
 use std::fmt;
+use std::pin::pin;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex};
 
@@ -11,6 +12,7 @@ use arrow::array::RecordBatch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::physical_plan::ExecutionPlan;
 use futures::{StreamExt, TryStreamExt, stream};
+use meridian_fragment::inherit_account;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{CommandId, TableId, Ts};
 use tokio::runtime::Handle;
@@ -30,6 +32,7 @@ use crate::sql::environment::Environment;
 use crate::sql::errors::canceled;
 use crate::sql::insert_values::{Cell, Values};
 use crate::stream::start;
+use crate::supervision::Limits;
 
 /// Limits the calls that block a thread at once. Tokio has 512 spare threads, and stalls without one.
 static BLOCKING_CALLS: Semaphore = Semaphore::const_new(400);
@@ -67,13 +70,15 @@ impl Host for SessionHost {
             });
         }
         let borrower = caller.borrower.upgrade().filter(|_| calls.candidate.callee.routine.stability.is_none());
+        let pool = Arc::clone(&self.gateway.runtime.memory_pool);
+        let limits = Limits { cancel: caller.cancel.clone(), deadline: None, pool };
         let work = async {
             match borrower {
                 Some(borrower) => borrower.lock().await.as_mut().ok_or_else(canceled)?.call_all(calls, false).await,
                 None => self.reader(caller, catalog, environment).call_all(calls, false).await,
             }
         };
-        block_in_place(|| Handle::current().block_on(work))
+        block_in_place(|| Handle::current().block_on(limits.run(pin!(work))))
     }
 }
 
@@ -135,9 +140,9 @@ impl Session {
         let (gateway, cancel, memory) = (Arc::clone(&self.gateway), cancel.clone(), self.code_memory());
         // A task of its own, so that this one still notices a client that leaves.
         let mut task = JoinSet::new();
-        task.spawn(
-            async move { Ok::<_, SqlError>((collect(start(plan, &gateway, &cancel)?, &memory).await?, memory)) },
-        );
+        task.spawn(inherit_account(async move {
+            Ok::<_, SqlError>((collect(start(plan, &gateway, &cancel)?, &memory).await?, memory))
+        }));
         let collected = task.join_next().await.and_then(Result::ok);
         self.take_back(Some(loan)).await;
         let (batches, memory) = collected.ok_or_else(|| SqlError::new("XX000", "the task of a statement ended"))??;

@@ -9,9 +9,6 @@ use crate::session::Session;
 use crate::sql::code::program::Raise;
 use crate::sql::code::sqlstate_of;
 
-/// Most notices of one statement. They are held until its end, and a loop could fill the memory.
-const NOTICES_MAX: usize = 100_000;
-
 impl Session {
     pub(super) async fn raise(&mut self, frame: &Frame, raise: &Raise) -> Result<(), SqlError> {
         let (mut condition, mut message) = (raise.condition.clone(), raise.pieces.first().cloned());
@@ -41,20 +38,24 @@ impl Session {
         if raise.severity == "EXCEPTION" {
             return Err(error);
         }
-        self.tell_raised(raise.severity, error);
-        Ok(())
+        self.tell_raised(raise.severity, error)
     }
 
-    fn tell_raised(&self, severity: &'static str, SqlError { sqlstate, mut message, detail, hint, .. }: SqlError) {
+    fn tell_raised(
+        &self,
+        severity: &'static str,
+        SqlError { sqlstate, mut message, detail, hint, .. }: SqlError,
+    ) -> Result<(), SqlError> {
         if severity == "LOG" {
             tracing::info!(user = self.user, text = message, "RAISE LOG");
         }
         message.extend(detail.map(|detail| format!("\nDETAIL:  {detail}")));
-        let is_wanted = self.settings().tells(severity);
-        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
-        if is_wanted && notices.len() < NOTICES_MAX {
-            notices.push(Notice { severity, sqlstate, message, hint });
+        if !self.settings().tells(severity) {
+            return Ok(());
         }
+        message.shrink_to_fit();
+        let mut notices = self.notices.lock().unwrap_or_else(PoisonError::into_inner);
+        notices.raise(Notice { severity, sqlstate, message, hint }, &self.memory_pool())
     }
 }
 

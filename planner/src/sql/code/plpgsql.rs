@@ -10,6 +10,7 @@ use super::program::{
 use super::reading::{ahead, enclosed, list, name, spelling, string, text_of, text_until, until};
 use crate::error::SqlError;
 use crate::sql::tokens::{Cursor, offset_of, split, tokenize};
+use crate::supervision::interruptible;
 
 /// Deepest nesting of statements. The parser and the interpreter recurse on the stack.
 const NESTING_MAX: usize = 40;
@@ -20,7 +21,8 @@ const SEVERITIES: [&str; 6] = ["DEBUG", "LOG", "INFO", "NOTICE", "WARNING", "EXC
 const RAISE_OPTIONS: [&str; 8] = ["message", "detail", "hint", "errcode", "column", "constraint", "table", "schema"];
 
 pub(crate) fn parse_program(body: &str) -> Result<Program, SqlError> {
-    let parsed = with_ranges(body).and_then(|text| {
+    let parsed = interruptible(|| {
+        let text = with_ranges(body)?;
         let tokens = tokenize(&text)?;
         Parser { cursor: Cursor::new(&text, &tokens), around: Vec::new(), depth: 0 }.program()
     });
@@ -36,7 +38,7 @@ pub(crate) fn parse_program(body: &str) -> Result<Program, SqlError> {
 
 /// The statements of a body in the language SQL.
 pub(crate) fn split_statements(body: &str) -> Result<Vec<Sql>, SqlError> {
-    Ok(split(tokenize(body)?).iter().map(|tokens| Sql::statement(text_of(body, tokens))).collect())
+    Ok(split(interruptible(|| tokenize(body))?).iter().map(|tokens| Sql::statement(text_of(body, tokens))).collect())
 }
 
 fn with_ranges(body: &str) -> Result<String, SqlError> {

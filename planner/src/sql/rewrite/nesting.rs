@@ -1,5 +1,6 @@
 //! Limits the depth of forms whose planning time doubles with each level. DataFusion checks a subquery again for each
-//! subquery around it. It also duplicates the first arguments of COALESCE. The limits keep the planning time short.
+//! subquery around it. It also duplicates the first arguments of COALESCE, and the subject of BETWEEN. The limits keep
+//! the planning time short.
 
 use std::ops::ControlFlow;
 
@@ -10,6 +11,7 @@ use crate::sql::walk::Walk;
 
 const SUBQUERIES_MAX: usize = 14;
 const COALESCES_MAX: usize = 8;
+const BETWEENS_MAX: usize = 10;
 
 /// Fails with 54001 if a statement nests too deeply.
 pub(super) fn check_nesting(tree: &impl Visit) -> Result<(), SqlError> {
@@ -23,6 +25,7 @@ pub(super) fn check_nesting(tree: &impl Visit) -> Result<(), SqlError> {
 struct Nesting {
     subqueries: usize,
     coalesces: usize,
+    betweens: usize,
 }
 
 impl Nesting {
@@ -32,6 +35,7 @@ impl Nesting {
             Expr::Function(function) if function.name.to_string().eq_ignore_ascii_case("coalesce") => {
                 Some(&mut self.coalesces)
             }
+            Expr::Between { .. } => Some(&mut self.betweens),
             _ => None,
         }
     }
@@ -53,6 +57,9 @@ impl Visitor for Nesting {
         }
         if self.coalesces > COALESCES_MAX {
             return too_deep("Calls of coalesce", COALESCES_MAX);
+        }
+        if self.betweens > BETWEENS_MAX {
+            return too_deep("Comparisons by BETWEEN", BETWEENS_MAX);
         }
         ControlFlow::Continue(())
     }

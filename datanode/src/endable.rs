@@ -1,0 +1,21 @@
+//! Charges the memory of a scan to an account, so that the node can end the scan before it runs out of memory.
+
+use std::future::{Future, poll_fn};
+use std::pin::pin;
+
+use futures::future::abortable;
+use meridian_fragment::{Account, Endable, charged};
+use meridian_proto::Refusal;
+
+/// Runs a scan on its shard. `statement` is the account of a statement in this process, which is ended as a whole.
+pub(crate) async fn endable<T>(
+    statement: Option<Account>,
+    scan: impl Future<Output = Result<T, Refusal>>,
+) -> Result<T, Refusal> {
+    let (scan, handle) = abortable(scan);
+    let own = statement.is_none().then(|| Endable::new(move || handle.abort()));
+    let account = statement.as_ref().or(own.as_ref().map(Endable::account));
+    let mut scan = pin!(scan);
+    let ended = |_| Refusal::Statement { sqlstate: "53200".to_owned(), message: Endable::REASON.to_owned() };
+    poll_fn(|context| charged(account, || scan.as_mut().poll(context))).await.map_err(ended)?
+}
