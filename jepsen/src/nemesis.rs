@@ -118,7 +118,11 @@ impl Striker<'_> {
             Nemesis::OneWay => self.lab.break_links(&others, victims, Link::Cut)?,
             Nemesis::SlowLink => self.slow_down(victims, &others)?,
             Nemesis::Clock => self.jump(victims).await?,
-            Nemesis::Wipe => self.lab.wipe(victims[0])?,
+            Nemesis::Wipe => {
+                // A busy machine costs copies between faults too, and no cluster survives the wipe of a last copy.
+                self.lab.wait_whole().await?;
+                self.lab.wipe(victims[0])?;
+            }
             Nemesis::FullDisk => self.lab.fill_disk(victims[0])?,
             Nemesis::KillTwo => return self.kill_in_turn(victims.chunks(1)).await,
             Nemesis::KillAll => return self.kill_in_turn([victims]).await,
