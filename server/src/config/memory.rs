@@ -199,12 +199,13 @@ mod tests {
     #[test]
     fn defaults_shrink_to_the_limit_and_configured_budgets_stay() {
         for (has_access, shard_count) in [(true, 0), (true, 1), (true, 4), (false, 8)] {
-            for limit in [512 * MIB, 4096 * MIB, 65536 * MIB] {
+            for limit in [1024 * MIB, 4096 * MIB, 65536 * MIB] {
                 let budgets = budgets(limit, &[], has_access, shard_count);
                 assert!(budgets.sum() <= limit / 4 * 3, "{limit}: {budgets:?}");
                 assert_eq!(budgets.statements, if has_access { limit / 4 } else { 0 });
             }
         }
+        assert_eq!(budgets(64 * MIB, &[], true, 4).memtable, BUDGET_BYTES_MIN);
         let ample = budgets(65536 * MIB, &[], true, 4);
         assert_eq!((ample.memtable, ample.page_cache, ample.messages), (256 * MIB, 128 * MIB, 128 * MIB));
         let mixed = budgets(1024 * MIB, &[("data.memtable", "512MiB"), ("data.page_cache", "0")], false, 1);
