@@ -35,6 +35,7 @@ mod create_table;
 mod alter_object;
 mod proofs;
 mod change_column;
+mod change_type;
 mod change_table;
 mod comments;
 mod truncate;

@@ -9,7 +9,7 @@ use meridian_proto::command::Command;
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::schema::{Column, HIDDEN_PREFIX};
-use meridian_proto::{ColumnId, SqlType, TableId};
+use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -24,10 +24,7 @@ use crate::sql::constraints::{columns_in, is_computed_from};
 use crate::sql::sequences::SequenceChange;
 use crate::sql::statement::{ObjectChange, Statement};
 use crate::sql::syntax::parse_expression;
-use crate::sql::table_change::{IdentityChange, NewColumn, NewType};
-
-/// Name of the column that holds a column's values in the new type until it takes that column's place.
-const RETYPED: &str = "meridian.retyped";
+use crate::sql::table_change::{IdentityChange, NewColumn};
 
 impl Session {
     pub(super) async fn add_column(
@@ -59,7 +56,7 @@ impl Session {
         self.shield_views(&before, &table, catalog)?;
         self.keep_table(table)?;
         if has_values {
-            self.fill(&before, name, "DEFAULT", cancel).await?;
+            self.fill(&before, &[(name.as_str(), "DEFAULT")], cancel).await?;
         }
         if new.column.not_null {
             self.set_not_null(before.id, name, true, cancel).await?;
@@ -241,103 +238,16 @@ impl Session {
         self.keep_table(table)
     }
 
-    pub(super) async fn set_type(
-        &mut self,
-        mut table: Table,
-        new: &NewType,
-        catalog: &StatementCatalog,
-        cancel: &CancellationToken,
-    ) -> Result<(), SqlError> {
-        let name = &new.column;
-        let old = named_column(&table, name)?.clone();
-        if !self.views_of_column(&table, old.id, catalog).is_empty() {
-            return Err(SqlError::unsupported("cannot alter type of a column used by a view or rule"));
-        }
-        if !computed_from(&table, name).is_empty() {
-            return Err(SqlError::unsupported("cannot alter type of a column used by a generated column"));
-        }
-        let modifier = new.user_type.as_ref().map(|name| catalog.enum_modifier(name)).transpose()?.or(new.modifier);
-        let mut column = Column { sql_type: new.sql_type.clone(), modifier, ..old.clone() };
-        let mut retyped = table.clone();
-        *column_mut(&mut retyped, name)? = column.clone();
-        if new.using.is_none()
-            && is_wider(&old.sql_type, &new.sql_type)
-            && (modifier.is_none() || modifier == old.modifier)
-        {
-            return self.keep_table(retyped);
-        }
-        check_no_dimension(&table, old.id, name, "alter the type of")?;
-        // All other expressions that name the column must accept its new type, too.
-        self.check_expressions(&retyped, catalog)?;
-        table.last_column.0 += 1;
-        (column.id, column.not_null) = (table.last_column, false);
-        table.schema.columns.push(Column { name: RETYPED.to_owned(), default: None, ..column.clone() });
-        self.keep_table(table.clone())?;
-        let value = new.using.clone().unwrap_or_else(|| quote_identifier(name));
-        self.fill(&table, RETYPED, &value, cancel)
-            .await
-            .map_err(|error| no_automatic_cast(error, name, &new.sql_type))?;
-        self.replace_column(table.id, &old, column, cancel).await
-    }
-
-    /// Puts the filled column in the place of the old one. Constraints move to it, and are proved again.
-    async fn replace_column(
-        &mut self,
-        id: TableId,
-        old: &Column,
-        new: Column,
-        cancel: &CancellationToken,
-    ) -> Result<(), SqlError> {
-        let renumber = |of: &mut ColumnId| {
-            if *of == old.id {
-                *of = new.id;
-            }
-        };
-        let catalog = self.describing_catalog(false).await?;
-        let references = referring_to_column(&catalog, id, old.id);
-        for (other, constraint) in &references {
-            self.forget_constraint(other.id, &constraint.name).await?;
-        }
-        let (mut table, _) = self.definition(id).await?;
-        table.schema.columns.retain(|column| column.id != new.id);
-        *column_mut(&mut table, &old.name)? = new.clone();
-        table.generated.iter_mut().map(|generated| &mut generated.column).for_each(renumber);
-        table.constraints.iter_mut().flat_map(|constraint| &mut constraint.columns).for_each(renumber);
-        self.keep_table(table.clone())?;
-        self.set_not_null(id, &old.name, old.not_null, cancel).await?;
-        for constraint in &table.constraints {
-            if depends_on(constraint, new.id, &new.name) {
-                Box::pin(self.prove(&table, constraint, cancel)).await?;
-            }
-        }
-        for (other, mut constraint) in references {
-            if let ConstraintKind::Foreign(foreign) = &mut constraint.kind {
-                foreign.columns.iter_mut().for_each(renumber);
-            }
-            constraint.columns.iter_mut().filter(|_| other.id == id).for_each(renumber);
-            self.add_proved(other.id, constraint, cancel).await?;
-        }
-        for mut object in catalog.objects().into_iter().map(Arc::unwrap_or_clone) {
-            if let ObjectKind::Sequence(sequence) = &mut object.kind
-                && sequence.owner == Some((id, old.id))
-            {
-                sequence.owner = Some((id, new.id));
-                self.keep_altered(object)?;
-            }
-        }
-        self.copy_comment((id.0, old.id), (id.0, new.id), &catalog)
-    }
-
-    /// Gives a new column a value in all rows.
-    async fn fill(
+    /// Gives new columns their values in all rows. `values` are the columns' names with expressions over the old row.
+    pub(super) async fn fill(
         &mut self,
         table: &Table,
-        column: &str,
-        value: &str,
+        values: &[(&str, &str)],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         self.store_columns(table.id, cancel).await?;
-        let text = format!("UPDATE {} SET {} = {value}", path(table), quote_identifier(column));
+        let set: Vec<_> = values.iter().map(|(name, value)| format!("{} = {value}", quote_identifier(name))).collect();
+        let text = format!("UPDATE {} SET {}", path(table), set.join(", "));
         match crate::sql::parse::parse(&text)?.as_slice() {
             [Statement::Change(change)] => Box::pin(self.change(change, &[], cancel)).await.map(drop),
             _ => Err(SqlError::unsupported("cannot use subquery in transform expression")),
@@ -355,19 +265,23 @@ pub(super) fn check_column_name(table: &Table, name: &str) -> Result<(), SqlErro
     Ok(())
 }
 
-fn depends_on(constraint: &Constraint, column: ColumnId, name: &str) -> bool {
+pub(super) fn depends_on(constraint: &Constraint, column: ColumnId, name: &str) -> bool {
     constraint.columns.contains(&column) || constraint.key().is_some_and(|key| is_computed_from(key, name))
 }
 
 /// Names of the generated columns whose expressions name a column.
-fn computed_from<'a>(table: &'a Table, name: &str) -> Vec<&'a str> {
+pub(super) fn computed_from<'a>(table: &'a Table, name: &str) -> Vec<&'a str> {
     let names_it = |text: &str| parse_expression(text).is_ok_and(|expr| columns_in(&expr).contains(name));
     let is_computed =
         |column: &&Column| matches!(table.generated(column.id), Some(GeneratedKind::Stored(text)) if names_it(text));
     table.schema.columns.iter().filter(is_computed).map(|column| column.name.as_str()).collect()
 }
 
-fn referring_to_column(catalog: &StatementCatalog, table: TableId, column: ColumnId) -> Vec<(Arc<Table>, Constraint)> {
+pub(super) fn referring_to_column(
+    catalog: &StatementCatalog,
+    table: TableId,
+    column: ColumnId,
+) -> Vec<(Arc<Table>, Constraint)> {
     let mut found = referring(catalog, table);
     found.retain(|(_, constraint)| constraint.foreign().is_some_and(|foreign| foreign.columns.contains(&column)));
     found
@@ -375,7 +289,7 @@ fn referring_to_column(catalog: &StatementCatalog, table: TableId, column: Colum
 
 /// Refuses changes of columns that determine the layout of chunks and their files: dimensions, and columns in the
 /// compression settings.
-fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: &str) -> Result<(), SqlError> {
+pub(super) fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: &str) -> Result<(), SqlError> {
     let Some(hypertable) = table.hypertable() else { return Ok(()) };
     let mut used: BTreeSet<ColumnId> =
         hypertable.further_dimensions().iter().map(|dimension| dimension.column).collect();
@@ -389,23 +303,6 @@ fn check_no_dimension(table: &Table, id: ColumnId, name: &str, what: &str) -> Re
         return Err(SqlError::unsupported(message));
     }
     Ok(())
-}
-
-fn no_automatic_cast(error: SqlError, column: &str, sql_type: &SqlType) -> SqlError {
-    if error.sqlstate != "42804" {
-        return error;
-    }
-    let message = format!("column \"{column}\" cannot be cast automatically to type {sql_type}");
-    SqlError::new("42804", message).with_hint(format!("You might need to specify \"USING {column}::{sql_type}\"."))
-}
-
-/// Whether stored values of one type are valid values of the other without a conversion.
-fn is_wider(from: &SqlType, to: &SqlType) -> bool {
-    match (from, to) {
-        (SqlType::Varchar(_) | SqlType::Text, SqlType::Text | SqlType::Varchar(None)) => true,
-        (SqlType::Varchar(Some(from)), SqlType::Varchar(Some(to))) => from <= to,
-        _ => from == to,
-    }
 }
 
 /// Renames a column in the texts of conditions, which refer to columns by name.

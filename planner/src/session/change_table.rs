@@ -18,7 +18,7 @@ use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
 use crate::sql::constraints::ConstraintSpec;
 use crate::sql::statement::{Name, ObjectChange};
-use crate::sql::table_change::{TableAction, TableChange};
+use crate::sql::table_change::{NewType, TableAction, TableChange};
 
 impl Session {
     pub(super) async fn change_table(
@@ -40,7 +40,10 @@ impl Session {
         self.lock_table(before.id, None, cancel).await?;
         let mut actions: Vec<&TableAction> = change.actions.iter().collect();
         actions.sort_by_key(|action| pass(action));
-        for action in actions {
+        let (drops, rest) = actions.split_at(actions.partition_point(|action| pass(action) == 0));
+        let types: Vec<_> = rest.iter().map_while(|action| new_type(action)).collect();
+        Box::pin(self.drop_and_set_types(before.id, drops, &types, cancel)).await?;
+        for action in &rest[types.len()..] {
             Box::pin(self.change_one(before.id, action, cancel)).await?;
         }
         let (after, _) = self.definition(before.id).await?;
@@ -82,7 +85,7 @@ impl Session {
             TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog),
             TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
             TableAction::SetDefault { column, default } => self.set_default(id, column, default.clone()).await,
-            TableAction::SetType(new) => Box::pin(self.set_type(table, new, &catalog, cancel)).await,
+            TableAction::SetType(_) => Err(SqlError::new("XX000", "types are changed together")),
             TableAction::AddIdentity { column, is_always, sequence } => {
                 self.add_identity(table, column, *is_always, sequence, &catalog).await
             }
@@ -174,6 +177,10 @@ fn pass(action: &TableAction) -> u8 {
         TableAction::AddColumn(_) => 2,
         _ => 3,
     }
+}
+
+fn new_type(action: &TableAction) -> Option<&NewType> {
+    if let TableAction::SetType(new) = action { Some(new) } else { None }
 }
 
 pub(super) fn with_constraint_renamed(mut table: Table, from: &str, to: &str) -> Result<Table, SqlError> {
