@@ -5,6 +5,7 @@
 mod unique;
 mod deferral;
 mod replaced;
+mod conversion;
 mod foreign;
 mod keys;
 mod upsert;

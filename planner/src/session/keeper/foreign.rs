@@ -15,6 +15,7 @@ use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing
 use meridian_proto::key_hash::{as_referenced, key_hashes};
 use meridian_proto::{SqlType, Ts};
 
+use super::conversion::{assigned_values, equal_values};
 use super::deferral::Dangling;
 use super::unique::key_text;
 use super::{Hashes, Keeper, Now};
@@ -35,7 +36,10 @@ struct Reference {
     positions: Vec<usize>,
     /// Positions of the columns in the referenced table.
     referred: Vec<usize>,
+    /// Types of the columns in the referenced table.
     types: Vec<SqlType>,
+    /// Types of the columns in the referring table.
+    own_types: Vec<SqlType>,
     seed: u64,
 }
 
@@ -49,21 +53,23 @@ impl Reference {
             positions: Vec::new(),
             referred: Vec::new(),
             types: Vec::new(),
+            own_types: Vec::new(),
             seed: key.oid.into(),
         };
         for column in &key.columns {
             let place = foreign.columns.iter().position(|referred| referred == column)?;
             made.positions.push(table.schema.position_of(constraint.columns[place])?);
+            made.own_types.push(table.schema.column(constraint.columns[place])?.sql_type.clone());
             made.referred.push(other.schema.position_of(*column)?);
             made.types.push(other.schema.column(*column)?.sql_type.clone());
         }
         Some(made)
     }
 
-    /// The referenced values, in the types of the key. A value that does not fit becomes NULL.
+    /// The referenced values, in the types of the key. A value that no key can equal becomes NULL.
     fn values(&self, rows: &RecordBatch) -> Result<Vec<ArrayRef>, SqlError> {
-        let value = |(position, sql_type): (&usize, &SqlType)| cast(rows.column(*position), &sql_type.arrow());
-        Ok(self.positions.iter().zip(&self.types).map(value).collect::<Result<_, _>>()?)
+        let types = self.own_types.iter().zip(&self.types);
+        self.positions.iter().zip(types).map(|(at, (from, to))| equal_values(rows.column(*at), from, to)).collect()
     }
 
     fn hashes(&self, values: &[ArrayRef]) -> Result<Vec<Option<u128>>, SqlError> {
@@ -119,9 +125,15 @@ impl Reference {
     fn violated(&self, referring: &Table, referenced: &Table, keys: &Dangling, format: &Format) -> SqlError {
         let (table, positions) =
             if keys.was_deleted { (referenced, &self.referred) } else { (referring, &self.positions) };
-        let parts = positions.iter().zip(&self.types).zip(&keys.values);
-        let key =
-            key_text(parts.map(|((at, of), values)| (table.schema.columns[*at].name.as_str(), of, values)), 0, format);
+        let mut parts = Vec::new();
+        for ((position, of), values) in positions.iter().zip(&self.types).zip(&keys.values) {
+            let column = &table.schema.columns[*position];
+            match equal_values(&values.slice(0, 1), of, &column.sql_type) {
+                Ok(value) => parts.push((column, value)),
+                Err(error) => return error,
+            }
+        }
+        let key = key_text(parts.iter().map(|(of, value)| (of.name.as_str(), &of.sql_type, value)), 0, format);
         self.error(referring, referenced, &key, keys.was_deleted)
     }
 
@@ -363,8 +375,8 @@ impl Keeper {
     ) -> Result<RecordBatch, SqlError> {
         let wanted: Hashes = reference.hashes(keys)?.into_iter().flatten().collect();
         let mut values = Vec::new();
-        for (keys, position) in keys.iter().zip(&reference.positions) {
-            values.push(cast(keys, &table.schema.columns[*position].sql_type.arrow())?);
+        for (keys, (from, to)) in keys.iter().zip(reference.types.iter().zip(&reference.own_types)) {
+            values.push(equal_values(keys, from, to)?);
         }
         let (mut batches, mut found) = (self.search(now, table, &reference.positions, &values, false)?, Vec::new());
         while let Some(batch) = batches.try_next().await? {
@@ -397,14 +409,15 @@ impl Keeper {
         let maker = RowMaker::new(Arc::clone(table), given.clone(), &planning, &self.gateway.base)?;
         let mut columns = pointing.columns().to_vec();
         let hashes = reference.hashes_of_pointing(pointing)?;
-        for (position, referred) in reference.positions.iter().zip(&reference.referred) {
-            let wanted = table.schema.columns[*position].sql_type.arrow();
+        for (part, (position, referred)) in reference.positions.iter().zip(&reference.referred).enumerate() {
+            let wanted = &reference.own_types[part];
             columns[*position] = match action {
                 ReferenceAction::Cascade => {
                     let places = hashes.iter().map(|hash| hash.and_then(|hash| lost.get(&hash)).map(|row| *row as u32));
-                    cast(&take(come.column(*referred), &places.collect::<arrow::array::UInt32Array>(), None)?, &wanted)?
+                    let keys = take(come.column(*referred), &places.collect::<arrow::array::UInt32Array>(), None)?;
+                    assigned_values(&keys, &reference.types[part], wanted)?
                 }
-                _ => new_null_array(&wanted, rows),
+                _ => new_null_array(&wanted.arrow(), rows),
             };
         }
         let given: Vec<ArrayRef> = given.into_iter().map(|position| Arc::clone(&columns[position])).collect();
