@@ -12,6 +12,7 @@ mod raise;
 mod interpret;
 mod distributed;
 mod invoke;
+mod reach;
 mod triggers;
 mod dependents;
 mod define;

@@ -138,8 +138,15 @@ impl Session {
             sink.moment.command.0 += 1;
             sink.watch.iter_mut().filter(|watch| watch.is_full()).for_each(Watch::forget);
         }
+        let is_firing = self.code.is_firing();
         let mut keeper = self.keeper(sink.own.take(), &sink.catalog, sink.moment.command, &sink.cancel);
-        let admitted = sink.admit(&mut keeper, batch).await;
+        let admitted = async {
+            if let Some(watch) = sink.watch.as_mut().filter(|_| is_firing) {
+                keeper.forget_deleted(watch, &sink.table, &batch).await?;
+            }
+            sink.admit(&mut keeper, batch).await
+        };
+        let admitted = admitted.await;
         sink.moment.command = keeper.command;
         sink.own = self.give_back(keeper);
         admitted

@@ -10,6 +10,7 @@ pub(crate) mod routine;
 pub(crate) mod trigger;
 pub(crate) mod calls;
 pub(crate) mod effects;
+pub(crate) mod reach;
 pub(crate) mod statement;
 pub(crate) mod template;
 

@@ -9,12 +9,14 @@ use arrow::compute::filter_record_batch;
 use datafusion::common::utils::SingleRowListArrayBuilder;
 use futures::future::BoxFuture;
 use meridian_proto::catalog::Table;
+use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::{SqlType, TableId};
 
 use super::frame::{Frame, Record, Value, Variable};
 use super::invoke::joined;
+use super::reach::may_reach;
 use super::state::Firing;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
@@ -22,6 +24,7 @@ use crate::exec::code::callee::{Callee, Declared};
 use crate::exec::code::datum::{Datum, Fields, Type};
 use crate::session::Session;
 use crate::session::change::{Changed, hashes_of_rows};
+use crate::session::change_column::computed_from;
 use crate::session::keeper::Keeper;
 use crate::session::rows::RowMaker;
 use crate::session::sink::Sink;
@@ -62,7 +65,7 @@ type Passed = (BooleanArray, RecordBatch, RecordBatch);
 
 impl Firing {
     fn triggers(&self, table: &Table, event: TriggerEvent, is_before: bool, is_for_rows: bool) -> Vec<&Trigger> {
-        let is_set = |name: &String| self.set_columns.iter().any(|(id, set)| *id == table.id && set == name);
+        let is_set = |name: &String| self.sets(table, name);
         let fires = |of: &&Trigger| {
             (of.table, of.is_before, of.is_for_rows, of.is_enabled) == (table.id, is_before, is_for_rows, true)
                 && of.fires_on(event)
@@ -71,6 +74,21 @@ impl Firing {
         let mut found: Vec<_> = self.catalog.triggers().map(|(_, trigger)| trigger).filter(fires).collect();
         found.sort_by_key(|trigger| &trigger.name);
         found
+    }
+
+    /// Whether the statement sets a column, as UPDATE OF means it. A generated column is set with its sources. A BEFORE
+    /// UPDATE trigger may change any source, so then every generated column counts.
+    fn sets(&self, table: &Table, name: &str) -> bool {
+        let mut set = self.set_columns.iter().filter(|(id, _)| *id == table.id).map(|(_, set)| set);
+        let generated = table.schema.position(name).and_then(|at| table.generated(table.schema.columns[at].id));
+        if !matches!(generated, Some(GeneratedKind::Stored(_))) {
+            return set.any(|set| set == name);
+        }
+        let changes_rows = |of: &Trigger| {
+            (of.table, of.is_before, of.is_for_rows) == (table.id, true, true) && of.fires_on(TriggerEvent::Update)
+        };
+        self.catalog.triggers().any(|(_, trigger)| changes_rows(trigger))
+            || set.any(|set| set == name || computed_from(table, set).contains(&name))
     }
 
     fn arm(
@@ -103,15 +121,9 @@ impl Firing {
 
     /// Whether a BEFORE trigger may read its own table. It must then see the statement's earlier rows.
     fn looks_back(&self, table: &Table) -> bool {
-        let name = table.name.to_lowercase();
-        let triggers =
-            [TriggerEvent::Insert, TriggerEvent::Update].map(|event| self.triggers(table, event, true, true)).concat();
-        triggers.iter().filter_map(|trigger| self.catalog.callee_by_oid(trigger.function).ok()).any(|callee| {
-            let body = callee.routine.body.to_lowercase();
-            let mut words = body.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
-            body.contains(&format!("\"{name}\""))
-                || words.any(|word| word == name || word == "execute" || self.catalog.has_routine(word))
-        })
+        let events = self.events.iter().filter(|(other, _)| other.id == table.id);
+        let mut triggers = events.flat_map(|(_, event)| self.triggers(table, *event, true, true));
+        triggers.any(|trigger| may_reach(trigger, table, &self.catalog))
     }
 }
 
@@ -200,7 +212,7 @@ impl Session {
         batch: RecordBatch,
     ) -> Result<(), SqlError> {
         let (table, none) = (Arc::clone(&sink.table), batch.slice(0, 0));
-        let length = if self.firing()?.looks_back(&table) { 1 } else { batch.num_rows().max(1) };
+        let length = if batch.num_rows() < 2 || self.firing()?.looks_back(&table) { 1 } else { batch.num_rows() };
         for start in (0..batch.num_rows()).step_by(length) {
             let (.., rows) = self.fire_before(&table, none.clone(), batch.slice(start, length)).await?;
             if rows.num_rows() == 0 {

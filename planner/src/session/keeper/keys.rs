@@ -195,6 +195,30 @@ impl Keeper {
         Ok(Admitted { new, written, is_written })
     }
 
+    /// Forgets the keys of `rows` that the statement has written, and that a trigger has deleted or changed since. All
+    /// earlier rows of the statement must have been sent.
+    pub(in crate::session) async fn forget_deleted(
+        &mut self,
+        watch: &mut Watch,
+        table: &Arc<Table>,
+        rows: &RecordBatch,
+    ) -> Result<(), SqlError> {
+        for (key, seen) in watch.keys.iter().zip(&mut watch.seen) {
+            let mut hashes = key.hashes(rows)?;
+            hashes.iter_mut().for_each(|hash| *hash = hash.filter(|hash| seen.contains(hash)));
+            if hashes.iter().all(Option::is_none) {
+                continue;
+            }
+            self.writes.settle().await?;
+            let now = self.now().await?;
+            let there = self.holders_of(&now, table, key, rows, &hashes, false).await?;
+            for hash in hashes.iter().flatten().filter(|hash| !there.by_hash.contains_key(*hash)) {
+                seen.remove(hash);
+            }
+        }
+        Ok(())
+    }
+
     async fn admit_locked(
         &mut self,
         watch: &mut Watch,
