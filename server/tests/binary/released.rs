@@ -40,18 +40,27 @@ fn read(node: &Node, script: &Path) -> String {
     output.stdout + &output.stderr
 }
 
-#[tokio::test]
-async fn every_release_answers_as_it_did_also_after_a_write_and_a_crash() {
-    for release in std::fs::read_dir(releases()).unwrap().map(|entry| entry.unwrap().path()) {
-        let expected = std::fs::read_to_string(release.join("expected.txt")).unwrap();
-        let (_folder, mut node) = open(&release.join("data.tar.zst"));
-        assert_eq!(read(&node, &release.join("read.sql")), expected);
-        node.connect().await.run("UPDATE readings SET note = note WHERE sensor % 2 = 0").await;
-        node.kill();
-        node.run();
-        node.wait_ready();
-        assert_eq!(read(&node, &release.join("read.sql")), expected);
-    }
+/// `read.sql` may write too, so each comparison has a copy of its own. `rewrite.sql` replaces rows by equal ones.
+fn check(release: &str) {
+    let release = releases().join(release);
+    let expected = std::fs::read_to_string(release.join("expected.txt")).unwrap();
+    let (_folder, node) = open(&release.join("data.tar.zst"));
+    assert_eq!(read(&node, &release.join("read.sql")), expected);
+
+    let (_folder, mut node) = open(&release.join("data.tar.zst"));
+    assert_eq!(read(&node, &release.join("rewrite.sql")), "");
+    node.restart();
+    assert_eq!(read(&node, &release.join("read.sql")), expected);
+}
+
+#[test]
+fn release_1e91638_answers_as_it_did_also_after_a_write_and_a_crash() {
+    check("1e91638");
+}
+
+#[test]
+fn release_56241bd_answers_as_it_did_also_after_a_write_and_a_crash() {
+    check("56241bd");
 }
 
 /// `orphans.md` beside the archive has the statements and crashes that left its tables unreadable.

@@ -1,0 +1,1 @@
+UPDATE readings SET note = note WHERE sensor % 2 = 0;
