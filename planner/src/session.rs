@@ -31,6 +31,7 @@ mod copy;
 mod dependents;
 mod objects;
 mod temporary;
+mod abandoned;
 mod create_table;
 mod alter_object;
 mod proofs;
@@ -128,6 +129,8 @@ pub struct Session {
     /// Results of the running statement's steps.
     results: Vec<(String, Arc<dyn TableProvider>)>,
     temporary: Option<Temporary>,
+    /// Whether a workspace of the session was taken, after which it runs no statement.
+    is_abandoned: bool,
     cursors: Cursors,
     code: Code,
     /// The role that statements run as, and the catalog version for which its privileges were found.
@@ -176,6 +179,7 @@ impl Session {
             copy: None,
             named: NamedTables::default(),
             temporary: None,
+            is_abandoned: false,
             results: Vec::new(),
             cursors: Cursors::default(),
             actor: Mutex::default(),

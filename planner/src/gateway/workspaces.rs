@@ -1,4 +1,5 @@
 //! Ends the workspaces of access nodes that have restarted or died. Their tables would stay claimed otherwise (R16).
+//! A node that was only paused then ends the sessions that had them (`session::abandoned`).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -43,6 +43,7 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
+        self.check_workspaces()?;
         if let Some(outcome) = self.continue_run(statement, parameters, cancel).await? {
             return Ok(outcome);
         }

@@ -117,6 +117,7 @@ impl Session {
             let (_, version) = cluster.meta.timestamp(meta_deadline()).await?;
             view = cluster.catalog.wait_for(version, meta_deadline()).await?;
         }
+        self.check_workspaces()?;
         let stamp = ReadStamp { snapshot: 0.into(), version: view.version(), own: None, query: 0 };
         Ok(self.catalog_of(view, stamp))
     }

@@ -16,8 +16,10 @@ use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
 use crate::sql::statement::{Name, OnCommit, TEMPORARY};
 
+/// The session and those that run its routines share the workspace, so it outlasts a routine that is given up.
+#[derive(Clone)]
 pub(super) struct Temporary {
-    workspace: OwnWorkspace,
+    workspace: Arc<OwnWorkspace>,
     /// Tables that are emptied or dropped at a commit.
     on_commit: Vec<(TableId, OnCommit)>,
 }
@@ -25,6 +27,10 @@ pub(super) struct Temporary {
 impl Temporary {
     pub(super) fn namespace(&self) -> String {
         private_namespace(self.workspace.oid())
+    }
+
+    pub(super) fn is_taken(&self) -> bool {
+        self.workspace.is_taken()
     }
 }
 
@@ -40,11 +46,15 @@ impl Session {
             return Ok(catalog);
         }
         catalog.check_database(Privileges::TEMPORARY)?;
-        if self.temporary.as_ref().is_some_and(|own| catalog.view.workspace(own.workspace.oid()).is_some()) {
-            return Ok(catalog);
+        match &self.temporary {
+            Some(own) if catalog.view.workspace(own.workspace.oid()).is_some() => return Ok(catalog),
+            // The statement reads at a moment before the workspace was opened.
+            Some(_) => {}
+            None => {
+                let workspace = Arc::new(self.gateway.transactions.open_workspace(self.gateway.node).await?);
+                self.temporary = Some(Temporary { workspace, on_commit: Vec::new() });
+            }
         }
-        let workspace = self.gateway.transactions.open_workspace(self.gateway.node).await?;
-        self.temporary = Some(Temporary { workspace, on_commit: Vec::new() });
         self.describing_catalog(true).await
     }
 

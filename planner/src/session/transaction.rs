@@ -261,6 +261,7 @@ impl Session {
     }
 
     async fn before_commit(&mut self) -> Result<(), SqlError> {
+        self.check_workspaces_at_commit().await?;
         self.cursors.hold().await?;
         let Some(open) = &mut self.transaction else { return Ok(()) };
         open.settle();
@@ -329,6 +330,7 @@ impl Session {
             ),
             None => cancellable(cancel, self.gateway.transactions.snapshot(meta_deadline())).await?,
         };
+        self.check_workspaces()?;
         let mut command = CommandId(0);
         if let Some(open) = &mut self.transaction {
             open.settle();

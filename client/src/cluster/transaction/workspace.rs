@@ -23,13 +23,15 @@ const ASK_TIMEOUT: Duration = Duration::from_secs(1);
 pub struct OwnWorkspace {
     transactions: Transactions,
     oid: u32,
+    /// Version of the first catalog with the workspace.
+    opened: CatalogVersion,
     is_closed: bool,
 }
 
 impl Transactions {
     pub async fn open_workspace(&self, node: NodeId) -> Result<OwnWorkspace, Refusal> {
         match self.0.cluster.meta.propose(Command::OpenWorkspace { node }, deadline()).await.map_err(not_applied)? {
-            (Reply::Oid(oid), _) => Ok(OwnWorkspace { transactions: self.clone(), oid, is_closed: false }),
+            (Reply::Oid(oid), opened) => Ok(OwnWorkspace { transactions: self.clone(), oid, opened, is_closed: false }),
             _ => Err(Refusal::Protocol("a workspace without OID".to_owned())),
         }
     }
@@ -83,6 +85,13 @@ impl OwnWorkspace {
     #[must_use]
     pub fn oid(&self) -> u32 {
         self.oid
+    }
+
+    /// Whether this node's newest view shows that the workspace was ended, since the node counted as dead.
+    #[must_use]
+    pub fn is_taken(&self) -> bool {
+        let view = self.transactions.0.cluster.catalog.current();
+        view.version() >= self.opened && view.workspace(self.oid).is_none()
     }
 
     /// Ends the workspace now, or in the background if that fails.

@@ -146,6 +146,9 @@ impl Connection<'_> {
             Ok(()) => Ok(()),
             Err(Failure::Ended(ended)) => Err(ended),
             Err(Failure::Error(error)) => {
+                if let Some(fatal) = self.session.fatal_after(&error) {
+                    return Err(Ended::Fatal(fatal));
+                }
                 Box::pin(self.fail(&error)).await;
                 if is_extended {
                     self.skip_until_sync = true;

@@ -189,12 +189,13 @@ impl Session {
         };
         other.transaction = self.transaction.as_ref().map(rest);
         std::mem::swap(&mut self.transaction, &mut other.transaction);
-        (other.temporary, other.named) = (self.temporary.take(), self.named.clone());
+        (other.temporary, other.named) = (self.temporary.clone(), self.named.clone());
         other.code.cache = std::mem::take(&mut self.code.cache);
         other
     }
 
     pub(super) fn join(&mut self, other: Session) {
+        self.is_abandoned |= other.is_abandoned;
         (self.transaction, self.temporary, self.code.cache) = (other.transaction, other.temporary, other.code.cache);
     }
 
