@@ -20,6 +20,7 @@ mod gates;
 mod readers;
 pub mod identity;
 mod office;
+mod floor;
 mod replication;
 mod renewals;
 mod statement_error;

@@ -140,6 +140,11 @@ impl Office {
         Err(Refusal::Snapshot { snapshot, reason: "the oracle has not issued it".to_owned() })
     }
 
+    /// A new timestamp.
+    pub async fn timestamp(&self) -> Result<Ts, Refusal> {
+        Ok(self.oracle.timestamp(ORACLE_WAIT).await?.0)
+    }
+
     /// The chunk, with office taken. The refusal tells a sender with an old route to look it up again.
     pub async fn seat(&self, view: &CatalogView, reference: ChunkRef) -> Result<Seat, Refusal> {
         let seat = self.locate(view, reference).await?;

@@ -25,6 +25,8 @@ pub struct ChunkRef {
 pub struct WriteCall {
     pub version: CatalogVersion,
     pub write: Write,
+    /// The timestamp above which a write in one phase commits; `None` for a stage.
+    pub floor: Option<Ts>,
     /// Whether the write relies on locks in its chunk.
     pub has_locks: bool,
     /// The portion that has the rows.
@@ -114,9 +116,9 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
 
     fn try_from(wire: wire::WriteRequest) -> Result<Self, Refusal> {
         check_wire_version(wire.wire_version)?;
-        let mode = match required(wire.mode, "a write without mode")? {
-            wire::write_request::Mode::OnePhase(_) => WriteMode::OnePhase,
-            wire::write_request::Mode::Stage(stage) => WriteMode::Stage { holder: ChunkId(stage.holder) },
+        let (mode, floor) = match required(wire.mode, "a write without mode")? {
+            wire::write_request::Mode::OnePhase(at_once) => (WriteMode::OnePhase, Some(Ts(at_once.floor))),
+            wire::write_request::Mode::Stage(stage) => (WriteMode::Stage { holder: ChunkId(stage.holder) }, None),
         };
         let ChunkRef { chunk, epoch } = chunk_ref(wire.chunk)?;
         let write = Write {
@@ -135,6 +137,7 @@ impl TryFrom<wire::WriteRequest> for WriteCall {
         Ok(Self {
             version: CatalogVersion(wire.catalog_version),
             write,
+            floor,
             has_locks: wire.has_locks,
             portion: wire.portion,
         })

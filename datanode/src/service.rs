@@ -18,6 +18,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::bridge::{Lane, ShardHandle};
+use crate::floor;
 use crate::locks::{Locks, lost_locks};
 use crate::office::{Office, Seat};
 use crate::portions::Portions;
@@ -108,17 +109,17 @@ impl Service {
 
 impl Inner {
     pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
-        let mut write = call.write;
+        let (mut write, mut floor) = (call.write, call.floor);
         let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
         let seat = self.seat(call.version, chunk).await?;
-        self.office.check_snapshot(write.snapshot).await?;
+        self.office.check_snapshot(write.snapshot.max(floor.unwrap_or_default())).await?;
         let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
         let has_lost_rows = portion.is_some_and(|portion| !self.portions.fill(portion, &mut write));
         let lacks_locks = || call.has_locks && !self.locks.holds(write.chunk, write.transaction);
         // Without its locks a write is a duplicate or is refused. Two duplicates would wait for each other's stages.
         let came_without_locks = lacks_locks();
         if write.deleted.is_some() && !came_without_locks {
-            self.wait_for_rows(&write).await?;
+            floor = floor::after_wait(&self.office, floor, self.wait_for_rows(&write)).await?;
             self.log_outcomes(&seat.shard, &write).await?;
         }
         let _room = self.write_room(&seat, write.rows.len()).await?;
@@ -132,6 +133,7 @@ impl Inner {
             if (has_lost_locks || has_lost_rows) && !shard.has_write(&write)? {
                 return Err(lost_locks());
             }
+            floor::raise(&shard, &write, floor).await?;
             shard.write(write).await
         };
         let written = seat.shard.call(Lane::Write, append).await?;

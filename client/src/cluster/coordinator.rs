@@ -52,7 +52,7 @@ pub enum End {
 }
 
 impl Coordinator {
-    /// Raises the floor to the snapshot of a statement.
+    /// Raises the floor to the snapshot of a statement, or to the timestamp that is taken before the decision.
     pub fn note_snapshot(&mut self, snapshot: Ts) {
         self.floor = self.floor.max(snapshot);
     }

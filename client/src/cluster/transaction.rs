@@ -6,6 +6,7 @@ mod change;
 mod locks;
 
 mod ending;
+mod floor;
 mod workspace;
 
 use std::collections::BTreeMap;
@@ -248,6 +249,7 @@ impl Transaction {
             let piece = self.core.only(chunk);
             let mut request = self.inner.piece_request(self.id, piece, &part.rows, table.schema.version, stamp)?;
             request.has_locks = self.has_locks_in(chunk);
+            request.mode = Some(self.one_phase().await?);
             let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
                 self.failed = Some(refusal.clone());
             })?;
@@ -276,6 +278,10 @@ impl Transaction {
             let unknown = matches!(refusal, Refusal::OutcomeUnknown(_)) && !self.core.has_writes();
             self.abort().await;
             return Err(if unknown { CommitError::Unknown(refusal) } else { CommitError::Aborted(refusal) });
+        }
+        if let Err(refusal) = self.raise_floor().await {
+            self.abort().await;
+            return Err(CommitError::Aborted(refusal));
         }
         if let Err(refusal) = self.confirm_locks().await {
             self.abort().await;
@@ -491,7 +497,7 @@ impl Inner {
         stamp: StatementStamp,
     ) -> Result<wire::WriteRequest, Refusal> {
         let mode = match piece.holder {
-            None => wire::write_request::Mode::OnePhase(wire::OnePhase {}),
+            None => wire::write_request::Mode::OnePhase(wire::OnePhase::default()),
             Some(holder) => wire::write_request::Mode::Stage(wire::Stage { holder: holder.0 }),
         };
         let marks = self.open.marks(Instant::now());

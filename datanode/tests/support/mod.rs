@@ -221,7 +221,7 @@ impl Lab {
             command: 0,
             snapshot: self.snapshot().await.0,
             schema_version: self.view().table(self.chunk(chunk).table).unwrap().schema.version.0,
-            mode: Some(wire::write_request::Mode::OnePhase(wire::OnePhase {})),
+            mode: Some(wire::write_request::Mode::OnePhase(wire::OnePhase::default())),
             rows: encode_rows(rows).unwrap(),
             deleted: None,
             has_locks: false,

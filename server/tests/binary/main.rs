@@ -60,6 +60,7 @@ mod security;
 mod sessions;
 mod silence;
 mod slow_readers;
+mod snapshots;
 mod start;
 mod subqueries;
 mod system_catalogs;

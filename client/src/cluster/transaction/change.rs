@@ -128,6 +128,7 @@ impl Transaction {
                 let piece = self.core.only(chunk);
                 let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;
                 request.has_locks = self.has_locks_in(chunk);
+                request.mode = Some(self.one_phase().await?);
                 add_gone(&mut request, part.gone);
                 let response = self.inner.send_piece(piece, request).await.inspect_err(|refusal| {
                     self.failed = Some(refusal.clone());

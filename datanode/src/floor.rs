@@ -1,0 +1,34 @@
+//! Keeps a commit in one phase above its floor: a timestamp from after everything that its statement waited for (R4).
+
+use std::pin::pin;
+
+use futures::FutureExt;
+use meridian_engine::{Question, Shard, Write};
+use meridian_proto::{Refusal, Ts};
+
+use crate::office::Office;
+
+/// Awaits `wait`, and returns the floor that holds afterwards. Whoever ends a wait may have taken a snapshot meanwhile.
+pub async fn after_wait(
+    office: &Office,
+    floor: Option<Ts>,
+    wait: impl Future<Output = Result<(), Refusal>>,
+) -> Result<Option<Ts>, Refusal> {
+    let mut wait = pin!(wait);
+    if let Some(done) = wait.as_mut().now_or_never() {
+        return done.map(|()| floor);
+    }
+    wait.await?;
+    if floor.is_none() { Ok(None) } else { office.timestamp().await.map(Some) }
+}
+
+/// Has the chunk promise that the write commits above `floor` (R12). The write's snapshot cannot carry the floor,
+/// since it says which rows a deletion has seen.
+pub async fn raise(shard: &Shard, write: &Write, floor: Option<Ts>) -> Result<(), Refusal> {
+    let Some(snapshot) = floor else { return Ok(()) };
+    if !shard.has_write(write)? {
+        let Write { chunk, epoch, transaction, .. } = *write;
+        shard.outcome(Question { chunk, epoch, transaction, snapshot }).await?;
+    }
+    Ok(())
+}
