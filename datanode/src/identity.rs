@@ -21,8 +21,7 @@ const LOCK_FILE: &str = "lock";
 const RECORD_TYPE: u8 = 1;
 const PAYLOAD_BYTES: usize = 38;
 /// Advice for a damaged folder.
-pub(crate) const REMEDY: &str =
-    "; put back the lost files, or, if other nodes have its rows or they are not needed, start with an empty folder";
+pub(crate) const REMEDY: &str = "; if other nodes have its rows or they are not needed, start with an empty folder";
 
 /// The contents of the identity file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -127,19 +126,20 @@ impl Folder {
         let new = Identity { cluster, node, incarnation: Incarnation(0), shards };
         let found = self.check(cluster, node)?.unwrap_or(new);
         let next = Identity { incarnation: Incarnation(found.incarnation.0 + 1), ..found };
-        self.write(&next)?;
+        replace(&self.path, IDENTITY_FILE, &encode(&next))?;
         Ok(next)
     }
+}
 
-    fn write(&self, identity: &Identity) -> Result<(), IdentityError> {
-        let (new, path) = (self.path.join(IDENTITY_FILE_NEW), self.path.join(IDENTITY_FILE));
-        let mut file = File::create(&new).map_err(io_error("create", &new))?;
-        file.write_all(&encode(identity)).and_then(|()| file.sync_all()).map_err(io_error("write", &new))?;
-        fs::rename(&new, &path).map_err(io_error("replace", &path))?;
-        // Without this sync a power cut could bring the previous incarnation back, and two processes would use the
-        // same number.
-        File::open(&self.path).and_then(|folder| folder.sync_all()).map_err(io_error("sync", &self.path))
-    }
+/// Replaces a file of the folder as a whole, and returns once that is durable.
+pub(crate) fn replace(folder: &Path, name: &str, bytes: &[u8]) -> Result<(), IdentityError> {
+    let (new, path) = (folder.join(format!("{name}.new")), folder.join(name));
+    let mut file = File::create(&new).map_err(io_error("create", &new))?;
+    file.write_all(bytes).and_then(|()| file.sync_all()).map_err(io_error("write", &new))?;
+    fs::rename(&new, &path).map_err(io_error("replace", &path))?;
+    // Without this sync a power cut could bring the previous incarnation back, and two processes would use the same
+    // number.
+    File::open(folder).and_then(|folder| folder.sync_all()).map_err(io_error("sync", folder))
 }
 
 /// Reads the identity of a folder; `None` if the folder is new or missing. Changes nothing.
@@ -210,7 +210,7 @@ fn decode(path: &Path, folder: &Path, bytes: &[u8]) -> Result<Identity, Identity
     Ok(identity)
 }
 
-fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> IdentityError {
+pub(crate) fn io_error(action: &'static str, path: &Path) -> impl FnOnce(io::Error) -> IdentityError {
     let path = path.to_owned();
     move |error| match error.kind() {
         ErrorKind::StorageFull | ErrorKind::QuotaExceeded => IdentityError::Full { action, path },

@@ -9,6 +9,7 @@
 //! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
 //! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `portions` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
+//! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
 //!
 //! Modules in order; each uses only those above it.
 
@@ -19,6 +20,8 @@ mod request;
 mod gates;
 mod readers;
 pub mod identity;
+mod seen;
+mod lineage;
 mod office;
 mod floor;
 mod replication;

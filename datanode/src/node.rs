@@ -13,6 +13,7 @@ use meridian_client::cluster::local::WeakDataNode;
 use meridian_client::cluster::{Cluster, LocalDataNode};
 use meridian_engine::{EngineError, Shard, ShardOptions};
 use meridian_proto::command::Command;
+use meridian_proto::era::OlderCatalog;
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::start::Start;
 use meridian_proto::wire::data_node_server::DataNodeServer;
@@ -25,11 +26,13 @@ use tracing::{info, warn};
 
 use crate::bridge::{Lane, ShardHandle, core_count, end_process, start_shard};
 use crate::identity::{Folder, Identity, IdentityError, REMEDY};
+use crate::lineage::{Failures, Lineage, check_chunks, check_leader};
 use crate::office::Office;
 use crate::orders::{Reporter, Sweeper};
 use crate::probe::{probe_io_uring, raise_open_files};
 use crate::replication::{Replication, ReplicationOptions, ReplicationService};
 use crate::scan::shard_runtime;
+use crate::seen::{self, Seen};
 use crate::service::Service;
 use crate::watchdog::Watchdog;
 
@@ -90,6 +93,11 @@ pub enum DataNodeError {
     Identity(#[from] IdentityError),
     #[error("{0}")]
     Shard(String),
+    #[error(transparent)]
+    OlderCatalog(#[from] OlderCatalog),
+    /// The node could not take the first views of the catalog.
+    #[error("{0}")]
+    Lineage(String),
     /// The catalog refuses this start of the node.
     #[error("the catalog refused the start of node {node}: {refusal}")]
     Refused { node: NodeId, refusal: Refusal },
@@ -109,28 +117,31 @@ pub struct DataNode {
     replicating: JoinHandle<()>,
     /// The reason why the node cannot go on, once there is one.
     failed: watch::Receiver<Option<String>>,
+    // Running requests need views until the shards have closed.
+    _lineage: Lineage,
     // Keeps the folder locked as long as the node lives.
     folder: Folder,
 }
 
 impl DataNode {
     /// Starts the node. Returns when it can serve: its logs are replayed and the catalog knows its incarnation.
-    pub async fn start(options: DataNodeOptions) -> Result<Self, DataNodeError> {
+    pub async fn start(mut options: DataNodeOptions) -> Result<Self, DataNodeError> {
         probe_io_uring().map_err(DataNodeError::IoUring)?;
         let folder = Folder::lock(&options.directory)?;
-        let (identity, (shards, log_end)) = begin(&folder, &options).await?;
+        let seen = seen::read(folder.path())?;
+        let (identity, (shards, log_end)) = begin(&folder, seen, &options).await?;
         if options.shards != 0 && options.shards != identity.shards {
             warn!(wanted = options.shards, kept = identity.shards, "the folder keeps its number of shards");
         }
-        let version = announce(&options, &identity, log_end).await;
-        let version = match version {
-            Ok(version) => version,
+        let failures = Failures::default();
+        let (lineage, version) = match enter(&mut options, &identity, log_end, seen, &failures).await {
+            Ok(entered) => entered,
             Err(error) => {
                 stop_shards(&shards).await;
                 return Err(error);
             }
         };
-        let node = Self::assemble(options, identity, shards, folder)?;
+        let node = Self::assemble(options, identity, shards, folder, lineage, failures)?;
         info!(node = %identity.node, incarnation = %identity.incarnation, shards = identity.shards, %version, "serving");
         Ok(node)
     }
@@ -140,6 +151,8 @@ impl DataNode {
         identity: Identity,
         shards: Vec<ShardHandle<Shard>>,
         folder: Folder,
+        lineage: Lineage,
+        failures: Failures,
     ) -> Result<Self, DataNodeError> {
         let DataNodeOptions { cluster, cluster_id, scan_bytes_max, directory, heartbeat, .. } = options;
         let Identity { node, incarnation, .. } = identity;
@@ -171,12 +184,12 @@ impl DataNode {
             replication: Arc::clone(&replication),
             watchdog: Arc::clone(&watchdog),
             observed: watch::Sender::default(),
+            failures: Arc::clone(&failures),
         };
         // The only data node cannot be replaced, so its disk may rest while it is idle.
         let catalog = cluster.catalog.clone();
         let has_peers = move || catalog.current().data_nodes().any(|other| other.id != node);
-        let (failures, failed) = watch::channel(None);
-        let failures = Arc::new(failures);
+        let failed = failures.subscribe();
         let replicating = keep(&failures, "replication", Arc::clone(&replication).serve_writes());
         let tasks = vec![
             keep(&failures, "watchdog", Arc::clone(&watchdog).run(has_peers)),
@@ -184,14 +197,26 @@ impl DataNode {
             keep(&failures, "heartbeats", reporter.run()),
             keep(&failures, "end of transactions", service.clone().settle_for_ever()),
             keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), office, sweep }.run()),
-            tokio::spawn(watch_catalog(cluster, node, incarnation, Arc::clone(&failures))),
+            tokio::spawn(watch_catalog(cluster, node, incarnation, failures)),
         ];
         let local = Arc::new(service.clone());
-        Ok(Self { identity, service, local, shards, tasks, replication, watchdog, replicating, failed, folder })
+        Ok(Self {
+            identity,
+            service,
+            local,
+            shards,
+            tasks,
+            replication,
+            watchdog,
+            replicating,
+            failed,
+            _lineage: lineage,
+            folder,
+        })
     }
 
-    /// Waits until the node cannot go on, and returns the reason: it was removed, it was started elsewhere, or one of
-    /// its tasks ended.
+    /// Waits until the node cannot go on, and returns the reason: it was removed, it was started elsewhere, it met an
+    /// older catalog, or one of its tasks ended.
     pub fn failed(&self) -> impl Future<Output = String> + use<> {
         let mut failed = self.failed.clone();
         async move {
@@ -264,11 +289,7 @@ impl DataNode {
 }
 
 /// Runs a task that must last as long as the node. Its end is a failure of the node.
-fn keep(
-    failures: &Arc<watch::Sender<Option<String>>>,
-    name: &'static str,
-    part: impl Future<Output = ()> + Send + 'static,
-) -> JoinHandle<()> {
+fn keep(failures: &Failures, name: &'static str, part: impl Future<Output = ()> + Send + 'static) -> JoinHandle<()> {
     let failures = Arc::clone(failures);
     tokio::spawn(async move {
         let ended = AssertUnwindSafe(part).catch_unwind().await;
@@ -279,12 +300,7 @@ fn keep(
 
 /// Reports a failure when the catalog no longer lists this process as the node. Such a process could serve nothing and
 /// would only keep its folder locked.
-async fn watch_catalog(
-    cluster: Cluster,
-    node: NodeId,
-    incarnation: Incarnation,
-    failures: Arc<watch::Sender<Option<String>>>,
-) {
+async fn watch_catalog(cluster: Cluster, node: NodeId, incarnation: Incarnation, failures: Failures) {
     let mut views = cluster.catalog.subscribe();
     loop {
         let known = views.borrow_and_update().node(node).map(|known| known.incarnation);
@@ -315,24 +331,49 @@ type Started = (Vec<ShardHandle<Shard>>, LogEnd);
 
 /// Opens the shards and counts the start. A new folder gets its identity first, since files without one could not be
 /// assigned to any node. A folder in use is counted last, so that a start that fails on its files leaves it unchanged.
-async fn begin(folder: &Folder, options: &DataNodeOptions) -> Result<(Identity, Started), DataNodeError> {
+async fn begin(folder: &Folder, seen: Seen, options: &DataNodeOptions) -> Result<(Identity, Started), DataNodeError> {
     let wanted = wanted_shards(options.shards);
     let Some(known) = folder.check(options.cluster_id, options.node)? else {
         let identity = folder.begin(options.cluster_id, options.node, wanted)?;
         return Ok((identity, start_shards(options, identity.shards).await?));
     };
+    let last_chunk = check_leader(&options.cluster, seen).await?;
     if let Err(lost) = folder.check_logs(known.shards)
         && has_chunks(options).await
     {
         return Err(lost.into());
     }
     let (shards, log_end) = start_shards(options, known.shards).await?;
-    match folder.begin(options.cluster_id, options.node, wanted) {
+    let counted = async {
+        if seen == Seen::default() {
+            check_chunks(&options.cluster, &shards, last_chunk).await?;
+        }
+        Ok::<_, DataNodeError>(folder.begin(options.cluster_id, options.node, wanted)?)
+    };
+    match counted.await {
         Ok(identity) => Ok((identity, (shards, log_end))),
         Err(error) => {
             stop_shards(&shards).await;
-            Err(error.into())
+            Err(error)
         }
+    }
+}
+
+/// Limits the node to the views of its own history (R15), and announces it.
+async fn enter(
+    options: &mut DataNodeOptions,
+    identity: &Identity,
+    log_end: LogEnd,
+    seen: Seen,
+    failures: &Failures,
+) -> Result<(Lineage, CatalogVersion), DataNodeError> {
+    let lineage = Lineage::start(&options.cluster.catalog, &options.directory, seen, Arc::clone(failures))?;
+    options.cluster.catalog = lineage.catalog.clone();
+    let mut failed = failures.subscribe();
+    let failure = async { failed.wait_for(Option::is_some).await.ok().and_then(|reason| reason.clone()) };
+    tokio::select! {
+        version = announce(options, identity, log_end) => Ok((lineage, version?)),
+        Some(reason) = failure => Err(DataNodeError::Lineage(reason)),
     }
 }
 

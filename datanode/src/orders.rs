@@ -6,6 +6,7 @@ use std::ffi::CString;
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use meridian_client::cluster::data::is_dead;
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
+use meridian_proto::era::OlderCatalog;
 use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Refusal, StartMark, wire};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
@@ -21,6 +23,7 @@ use tonic::Status;
 use tracing::{debug, info, warn};
 
 use crate::bridge::{Lane, ShardHandle};
+use crate::lineage::{Failures, check_member, check_member_later};
 use crate::office::Office;
 use crate::readers::EarlierReaders;
 use crate::replication::Replication;
@@ -59,6 +62,7 @@ pub struct Reporter {
     pub replication: Arc<Replication>,
     pub watchdog: Arc<Watchdog>,
     pub observed: watch::Sender<Observed>,
+    pub failures: Failures,
 }
 
 /// The part of a report that comes from the shards. It is gathered apart, so that a busy shard delays no heartbeat.
@@ -151,6 +155,11 @@ impl Reporter {
             () = self.cluster.meta.find_successor(address) => return Ok(()),
         };
         let mut orders = answer.map_err(|_| Status::deadline_exceeded("no answer"))??.into_inner();
+        // R15: a heartbeat tells a starting gateway that the node accepts its catalog. A leader that is slow to answer
+        // gets heartbeats meanwhile, since it would count the node as dead.
+        let checked = tokio::time::timeout(self.heartbeat, check_member(&self.cluster, self.cluster_id, address)).await;
+        let mut is_checked = checked.unwrap_or(Ok(false)).map_err(|older| self.refuse(&older))?;
+        let mut checking = pin!(check_member_later(&self.cluster, self.cluster_id, address));
         let mut heartbeat = tokio::time::interval(self.heartbeat);
         heartbeat.set_missed_tick_behavior(MissedTickBehavior::Skip);
         let (mut heard, mut is_answered) = (Instant::now(), true);
@@ -159,6 +168,10 @@ impl Reporter {
             tokio::select! {
                 // A new leader counts this node as dead unless it reports there soon.
                 () = self.cluster.meta.find_successor(address), if is_overdue => return Ok(()),
+                checked = &mut checking, if !is_checked => {
+                    is_checked = true;
+                    checked.map_err(|older| self.refuse(&older))?;
+                }
                 order = orders.message() => match order? {
                     Some(order) => {
                         (heard, is_answered) = (Instant::now(), true);
@@ -177,6 +190,12 @@ impl Reporter {
                 }
             }
         }
+    }
+
+    /// Ends the node.
+    fn refuse(&self, older: &OlderCatalog) -> Status {
+        self.failures.send_replace(Some(older.to_string()));
+        Status::failed_precondition(older.to_string())
     }
 
     fn obey(&self, order: &wire::NodeOrder) {

@@ -9,6 +9,7 @@ mod constraints;
 mod continuous;
 mod data_nodes;
 mod dimensions;
+mod eras;
 mod groups;
 mod history;
 mod hypertables;
@@ -45,6 +46,7 @@ use meridian_proto::workspace::Workspace;
 use meridian_proto::{
     CatalogVersion, ChunkId, ColumnId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts,
 };
+pub(crate) use proposals::LeaderMark;
 use proposals::Proposals;
 pub use proposals::{Answer, Proposal};
 

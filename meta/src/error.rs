@@ -10,7 +10,8 @@ use crate::log::LogError;
 
 /// Advice for a folder that has lost files.
 const REMEDY: &str = "; if other access nodes run, take this one out with `meridian node remove`, empty its folder and \
-                      start it again with --join, else put back a copy of the whole data folder";
+                      start it again with --join; an older copy of the folder does not help, since data nodes refuse its \
+                      catalog";
 
 #[derive(Debug, thiserror::Error)]
 pub enum MetaError {

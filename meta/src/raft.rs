@@ -28,7 +28,7 @@ use storage::RaftStorage;
 use tokio::sync::watch;
 use tokio::time::Instant;
 
-use crate::catalog::{Answer, Proposal};
+use crate::catalog::{Answer, LeaderMark, Proposal};
 use crate::error::MetaError;
 use crate::log::{CatalogImage, EntryId, LogStore, Opened, Vote};
 
@@ -43,7 +43,7 @@ openraft::declare_raft_types!(
         SnapshotData = Arc<CatalogImage>,
 );
 
-/// A proposal in its form in the log: an encoded `ProposeRequest`.
+/// A proposal in its form in the log: an encoded `ProposeRequest`, then a [`LeaderMark`].
 #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 pub(crate) struct CommandBytes(Vec<u8>);
 
@@ -272,7 +272,9 @@ impl Group {
             producer: proposal.producer.0,
             sequence: proposal.sequence.0,
         };
-        match self.0.raft.client_write(CommandBytes(request.encode_to_vec())).await {
+        let mut bytes = request.encode_to_vec();
+        bytes.extend(LeaderMark { mark: self.0.start.mark.0 }.encode_to_vec());
+        match self.0.raft.client_write(CommandBytes(bytes)).await {
             Ok(response) => {
                 let reign = reign_of(&response.log_id);
                 let answer = response.data.answer.map(|answer| (answer, reign));

@@ -15,6 +15,7 @@ use meridian_client::cluster::subject::Subject;
 use meridian_client::cluster::{Channels, LocalMember};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::{Command, JoinNode, Reply};
+use meridian_proto::era::OlderCatalog;
 use meridian_proto::placement::PlacementCommand;
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::wire::meta_server::Meta;
@@ -143,9 +144,13 @@ impl Meta for MetaService {
 
     async fn watch(&self, request: Request<wire::WatchRequest>) -> Answered<Self::WatchStream> {
         let running = self.expect_running()?;
-        let after = CatalogVersion(request.into_inner().after);
-        let stream = watch_stream::start(running.group, self.phase.clone(), after);
+        let wire::WatchRequest { after, era } = request.into_inner();
+        let stream = watch_stream::start(running.group, self.phase.clone(), CatalogVersion(after), StartMark(era));
         Ok(Response::new(Box::pin(stream)))
+    }
+
+    async fn lineage(&self, request: Request<wire::LineageRequest>) -> Answered<wire::LineageResponse> {
+        Ok(Response::new(self.expect_running()?.lineage(CatalogVersion(request.into_inner().version)).await?))
     }
 
     async fn report(&self, request: Request<Streaming<wire::NodeReport>>) -> Answered<Self::ReportStream> {
@@ -305,7 +310,7 @@ impl Running {
         if !request.cluster_id.is_empty() && request.cluster_id != cluster {
             let message = format!(
                 "the node is of cluster {}, this is cluster {cluster}; \
-                 join its own cluster, put back the lost folder `meta`, or start with an empty data folder",
+                 join its own cluster, or, if its rows are not needed, start with an empty data folder",
                 request.cluster_id
             );
             return Err(Refusal::catalog("55000", message));
@@ -344,9 +349,28 @@ impl Running {
         }
     }
 
+    /// The history of the confirmed catalog (R15).
+    async fn lineage(&self, asked: CatalogVersion) -> Result<wire::LineageResponse, Refusal> {
+        let not_leader = self.catch_up().await?.map(|leader| wire::NotLeader { leader });
+        let start = self.group.own_start();
+        Ok(self.group.read(|state| wire::LineageResponse {
+            cluster_id: self.group.cluster().to_string(),
+            version: state.catalog.version().0,
+            era: state.catalog.era_at(asked).0,
+            last_chunk: state.catalog.last_chunk().0,
+            node: start.node.0,
+            incarnation: start.incarnation.0,
+            not_leader,
+        }))
+    }
+
     /// Checks a node that was a member before. It must come back as the same node. This is asked before the node counts
     /// its start, so that a folder of another node stays unchanged.
     fn check_returning(&self, id: NodeId, join: &JoinNode, incarnation: Incarnation) -> Result<NodeId, Refusal> {
+        if !self.group.read(|state| state.catalog.gave_node_id(id)) {
+            let older = OlderCatalog(format!("it has never had node {id}"));
+            return Err(Refusal::catalog("55000", older.to_string()));
+        }
         let Some(known) = self.group.read(|state| state.catalog.node(id).cloned()) else {
             return Err(Refusal::catalog("42704", format!("node {id} was removed from the cluster")));
         };

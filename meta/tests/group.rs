@@ -207,7 +207,7 @@ impl Lab {
 
     /// The catalog as seen by one node.
     async fn view(&self, node: usize) -> wire::CatalogDelta {
-        let mut stream = self.raw(node).watch(wire::WatchRequest { after: 0 }).await.unwrap().into_inner();
+        let mut stream = self.raw(node).watch(wire::WatchRequest::default()).await.unwrap().into_inner();
         tokio::time::timeout(PATIENCE, stream.message()).await.expect("in time").unwrap().unwrap()
     }
 
@@ -270,7 +270,8 @@ async fn one_member_alone_serves_at_once_and_again_after_a_restart() {
     assert_eq!(lab.nodes[0].ready().await, NodeId(1));
     eprintln!("ready again after {:?}", begun.elapsed());
     let after = lab.view(0).await;
-    assert!(has_table(&after, "cpu") && after.changed.len() == before.changed.len());
+    assert!(has_table(&after, "cpu"));
+    assert_eq!(after.changed.len(), before.changed.len() + 1, "the new process has begun an era");
     assert!(lab.client().timestamp(deadline()).await.unwrap().0 > first);
 }
 
@@ -589,7 +590,8 @@ async fn a_silent_data_node_is_dead_and_alive_again_with_its_heartbeats() {
     let refused = client.join(renamed, deadline()).await.unwrap_err().to_string();
     assert_eq!(refused, "the folder belongs to node \"dn1\", this process was started as \"dn7\"");
     let stranger = wire::JoinRequest { node_id: 99, ..back };
-    assert_eq!(client.join(stranger, deadline()).await.unwrap_err().sqlstate(), "42704");
+    let refused = client.join(stranger, deadline()).await.unwrap_err().to_string();
+    assert!(refused.contains("is older than") && refused.contains("it has never had node 99"), "{refused}");
     let heartbeats = async {
         while sender.send(report.clone()).await.is_ok() && orders.message().await.is_ok() {
             tokio::time::sleep(Duration::from_millis(20)).await;

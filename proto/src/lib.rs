@@ -6,6 +6,7 @@
 //! processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies their keys. `rows`
 //! and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer. `convert` translates
 //! to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of time zones.
+//! `era` distinguishes the histories of a catalog.
 
 pub mod calendar;
 pub mod catalog;
@@ -14,6 +15,7 @@ pub mod compression;
 pub mod constraint;
 pub mod continuous;
 pub mod convert;
+pub mod era;
 pub mod frame;
 pub mod ids;
 pub mod job;

@@ -256,6 +256,18 @@ impl MetaClient {
         Ok(response)
     }
 
+    /// The history of the confirmed catalog, with its era at `version`.
+    pub async fn lineage(&self, version: CatalogVersion, deadline: Instant) -> Result<wire::LineageResponse, Refusal> {
+        let asked = self.at_leader(deadline, CALL_TIMEOUT, |mut client| async move {
+            let response = client.lineage(wire::LineageRequest { version: version.0 }).await?.into_inner();
+            Ok(match response.not_leader {
+                Some(other) => Answer::NotLeader(other.leader),
+                None => Answer::Done(response),
+            })
+        });
+        asked.await.map_err(|error| error.refusal)
+    }
+
     /// Removes a node from the cluster.
     pub async fn leave(&self, node: u64, deadline: Instant) -> Result<(), Refusal> {
         let asked = self.at_leader(deadline, CALL_TIMEOUT * 8, |mut client| async move {

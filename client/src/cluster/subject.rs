@@ -73,7 +73,7 @@ impl Subject {
         let is_allowed = match (self.holder, call.split_once('/')) {
             (holder, Some(("Replication", _))) => holder.may_be(NodeRole::Data),
             (Holder::All | Holder::Access, _)
-            | (Holder::Data, Some(("DataNode", _)))
+            | (Holder::Data, Some(("DataNode", _) | ("Meta", "Lineage")))
             | (Holder::Data, Some(("Meta", "Join" | "Report" | "Watch" | "Timestamp" | "Status" | "Propose"))) => true,
             (Holder::Client, Some(("Meta", "Status" | "InitCluster" | "Leave" | "Propose"))) => {
                 self.name == BOOTSTRAP_NAME

@@ -13,7 +13,9 @@ use meridian_proto::object::{Comment, Object};
 use meridian_proto::role::{Access, BOOTSTRAP, Role};
 use meridian_proto::slot::shard_of;
 use meridian_proto::workspace::Workspace;
-use meridian_proto::{CatalogVersion, ChunkId, ColumnId, GroupId, JobId, NodeId, RoleId, ShardId, TableId};
+use meridian_proto::{
+    CatalogVersion, ChunkId, ColumnId, GroupId, JobId, NodeId, RoleId, ShardId, StartMark, TableId, era,
+};
 
 #[derive(Clone, Debug, Default)]
 pub struct CatalogView {
@@ -140,6 +142,12 @@ impl CatalogView {
     #[must_use]
     pub fn setting(&self, name: &str) -> Option<&str> {
         self.settings.get(name).map(String::as_str)
+    }
+
+    /// The era that a version of this view's history lies in.
+    #[must_use]
+    pub fn era_at(&self, version: CatalogVersion) -> StartMark {
+        era::at(&self.settings, version)
     }
 
     /// All objects, by oid.

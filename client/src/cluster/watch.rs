@@ -27,6 +27,12 @@ impl CatalogWatch {
         Self(receiver)
     }
 
+    /// Views that the caller passes on from another watch.
+    #[must_use]
+    pub fn relayed(views: watch::Receiver<Arc<CatalogView>>) -> Self {
+        Self(views)
+    }
+
     #[must_use]
     pub fn current(&self) -> Arc<CatalogView> {
         Arc::clone(&self.0.borrow())
@@ -71,8 +77,11 @@ async fn follow(meta: MetaClient, sender: watch::Sender<Arc<CatalogView>>) {
 
 /// Follows one member until its stream ends or leaves out a version.
 async fn follow_member(meta: &MetaClient, address: &str, sender: &watch::Sender<Arc<CatalogView>>) {
-    let after = sender.borrow().version().0;
-    let mut stream = match meta.client(address).watch(wire::WatchRequest { after }).await {
+    let request = {
+        let view = sender.borrow();
+        wire::WatchRequest { after: view.version().0, era: view.era_at(view.version()).0 }
+    };
+    let mut stream = match meta.client(address).watch(request).await {
         Ok(response) => response.into_inner(),
         Err(status) => {
             debug!(address, error = %status.message(), "cannot follow the catalog here");

@@ -38,6 +38,14 @@ impl Proposal {
     }
 }
 
+/// The field that a leader appends to the proposal in a log entry.
+#[derive(Clone, Copy, PartialEq, Message)]
+pub(crate) struct LeaderMark {
+    /// Mark of the leader's process; 0 in entries of releases without eras.
+    #[prost(fixed64, tag = "15")]
+    pub mark: u64,
+}
+
 /// The result of a proposal, with the catalog version after it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {

@@ -5,20 +5,21 @@
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use meridian_proto::CatalogVersion;
 use meridian_proto::catalog::{NodeRole, NounKey};
+use meridian_proto::{CatalogVersion, StartMark};
 use openraft::storage::RaftStateMachine;
 use openraft::{
     AnyError, BasicNode, Entry as RaftEntry, EntryPayload, LogId, OptionalSend, RaftSnapshotBuilder, Snapshot,
     SnapshotMeta, StorageError, StorageIOError, StoredMembership,
 };
+use prost::Message;
 use tokio::sync::watch;
 use tracing::{info, warn};
 
 use super::addresses::AddressBook;
 use super::storage::{from_raft_membership, to_raft_membership};
 use super::{Applied, TypeConfig, to_entry_id, to_raft_id};
-use crate::catalog::{Answer, Catalog, History, Proposal};
+use crate::catalog::{Answer, Catalog, History, LeaderMark, Proposal};
 use crate::log::{CatalogImage, EntryId, Images, Members};
 
 /// Pause between two attempts to save an image on a full disk.
@@ -158,15 +159,16 @@ impl State {
                     let what = AnyError::error("the entry holds a command that this version does not know");
                     return Err(StorageIOError::apply(entry.log_id, what).into());
                 };
-                Some(self.apply_proposal(id.index, proposal, book))
+                let leader = StartMark(LeaderMark::decode(command.0.as_slice()).unwrap_or_default().mark);
+                Some(self.apply_proposal(id.index, proposal, leader, book))
             }
         };
         self.applied = Some(id);
         Ok(Applied { answer })
     }
 
-    fn apply_proposal(&mut self, index: u64, proposal: Proposal, book: &AddressBook) -> Answer {
-        let answer = self.catalog.apply_proposal(index, proposal);
+    fn apply_proposal(&mut self, index: u64, proposal: Proposal, leader: StartMark, book: &AddressBook) -> Answer {
+        let answer = self.catalog.apply_entry(index, proposal, leader);
         let changed = self.catalog.take_changed();
         if !changed.is_empty() {
             for key in &changed {

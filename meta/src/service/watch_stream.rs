@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use meridian_proto::{CatalogVersion, Refusal, wire};
+use meridian_proto::{CatalogVersion, Refusal, StartMark, wire};
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Status;
@@ -22,10 +22,15 @@ const DELTAS_WAITING_MAX: usize = 1;
 type Delta = Result<wire::CatalogDelta, Status>;
 
 /// Streams the changes after version `after`. The first delta is a whole catalog if the history does not reach back
-/// that far.
-pub(super) fn start(group: Group, phase: watch::Receiver<Phase>, after: CatalogVersion) -> ReceiverStream<Delta> {
+/// that far, or if the follower's `era` at that version is of another history.
+pub(super) fn start(
+    group: Group,
+    phase: watch::Receiver<Phase>,
+    after: CatalogVersion,
+    era: StartMark,
+) -> ReceiverStream<Delta> {
     let (sender, receiver) = mpsc::channel(DELTAS_WAITING_MAX);
-    tokio::spawn(follow(group, phase, after, sender));
+    tokio::spawn(follow(group, phase, after, era, sender));
     ReceiverStream::new(receiver)
 }
 
@@ -33,15 +38,18 @@ async fn follow(
     group: Group,
     mut phase: watch::Receiver<Phase>,
     mut after: CatalogVersion,
+    era: StartMark,
     sender: mpsc::Sender<Delta>,
 ) {
-    let mut progress = group.progress();
+    let (mut progress, mut unchecked) = (group.progress(), Some(era));
     loop {
         progress.borrow_and_update();
         // A member that is behind its follower waits: views never go back.
         if group.read(|state| state.catalog.version()) > after {
-            let delta =
-                group.read(|state| state.history.reaches(after).then(|| state.history.delta(&state.catalog, after)));
+            let is_own = unchecked.take().is_none_or(|era| group.read(|state| state.catalog.era_at(after)) == era);
+            let delta = group.read(|state| {
+                (is_own && state.history.reaches(after)).then(|| state.history.delta(&state.catalog, after))
+            });
             let sent = match delta {
                 Some(delta) => send(&sender, delta.into()).await,
                 None => send_whole(&sender, &group.read(|state| state.catalog.clone())).await,

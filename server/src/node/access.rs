@@ -84,6 +84,7 @@ impl Access {
             }
         };
         set_first_password(config, &cluster).await?;
+        super::heard::wait_for_data_nodes(&cluster.meta).await;
         let transactions = Transactions::new(cluster.clone(), producer);
         let resources = StatementResources {
             memory_bytes: budgets.statements,

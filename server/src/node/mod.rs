@@ -7,6 +7,7 @@ mod data;
 mod folder;
 mod grpc;
 mod handshakes;
+mod heard;
 mod invitation;
 mod memory;
 mod ports;

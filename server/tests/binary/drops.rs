@@ -98,6 +98,6 @@ async fn a_shard_whose_log_is_lost_is_damage_and_no_empty_table() {
     for lost in ["data/shard-0/wal", "data/shard-0"] {
         std::fs::remove_dir_all(node.folder().join(lost)).unwrap();
         let output = node.run_to_failure();
-        assert!(output.stderr.contains("shard-0/wal is damaged: the log is missing; put back"), "{output:?}");
+        assert!(output.stderr.contains("shard-0/wal is damaged: the log is missing; if other nodes"), "{output:?}");
     }
 }

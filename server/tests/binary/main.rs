@@ -41,6 +41,7 @@ mod membership;
 mod memory;
 mod migrations;
 mod numerics;
+mod older_catalog;
 mod packages;
 mod peers;
 mod placement;

@@ -80,6 +80,10 @@ impl Meta for Member {
         Err(elsewhere())
     }
 
+    async fn lineage(&self, _: Request<wire::LineageRequest>) -> Answered<wire::LineageResponse> {
+        Err(elsewhere())
+    }
+
     async fn report(&self, _: Request<Streaming<wire::NodeReport>>) -> Answered<Self::ReportStream> {
         Err(elsewhere())
     }

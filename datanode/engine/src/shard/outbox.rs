@@ -130,6 +130,11 @@ impl<D: Disk> Shard<D> {
         Some((state.replica.epoch(), state.replica.end()))
     }
 
+    #[must_use]
+    pub fn table_of(&self, chunk: ChunkId) -> Option<meridian_proto::TableId> {
+        Some(self.inner().chunk(chunk).ok()?.state.borrow().table)
+    }
+
     /// Chunks with pending records. After a start they pin the log until a primary takes office.
     #[must_use]
     pub fn chunks_with_pending(&self) -> Vec<ChunkId> {

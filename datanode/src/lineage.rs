@@ -1,0 +1,239 @@
+//! Keeps a data node on one history of the catalog (R15). A catalog from an older copy of the access nodes' folders
+//! lacks chunks, and gives their ids and timestamps a second time. The node would delete or mix up rows under it.
+//!
+//! Every view passes through here. The node gets it only if it continues the last one, and only once that is on disk.
+//! A catalog that stays behind sends no view, so each leader is also asked. Only a confirmed leader answers, since
+//! other members may lag.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use meridian_client::cluster::{CatalogView, CatalogWatch, Cluster};
+use meridian_engine::Shard;
+use meridian_proto::era::OlderCatalog;
+use meridian_proto::{CatalogVersion, ChunkId, ClusterId, Epoch, NodeId, Refusal, StartMark, TableId, wire};
+use tokio::sync::watch;
+use tokio::task::JoinHandle;
+use tokio::time::Instant;
+use tracing::{debug, error, warn};
+
+use crate::bridge::{Lane, ShardHandle};
+use crate::identity::IdentityError;
+use crate::seen::{Seen, SeenFile};
+
+/// Longest wait for one answer of the meta group. It is longer than an election.
+const ASK_WAIT: Duration = Duration::from_secs(5);
+/// Pause before a question is repeated.
+const ASK_PAUSE: Duration = Duration::from_millis(100);
+
+/// The reason why a node cannot go on, once there is one.
+pub type Failures = Arc<watch::Sender<Option<String>>>;
+
+/// The views that the node may act on. The task behind them ends when this is dropped.
+pub struct Lineage {
+    pub catalog: CatalogWatch,
+    task: JoinHandle<()>,
+}
+
+impl Lineage {
+    /// Follows `source` from the catalog `seen`, which is the one in the folder.
+    pub fn start(source: &CatalogWatch, folder: &Path, seen: Seen, failures: Failures) -> Result<Self, IdentityError> {
+        let (file, source) = (SeenFile::open(folder)?, source.subscribe());
+        let (accepted, views) = watch::channel(Arc::default());
+        let task = tokio::spawn(async move {
+            let reason = relay(source, &accepted, file, seen).await;
+            failures.send_replace(Some(reason));
+            // Other tasks would end with the views, and give their own reasons.
+            accepted.closed().await;
+        });
+        Ok(Self { catalog: CatalogWatch::relayed(views), task })
+    }
+}
+
+impl Drop for Lineage {
+    fn drop(&mut self) {
+        self.task.abort();
+    }
+}
+
+/// Passes on views until one must not be used, and returns the reason.
+async fn relay(
+    mut source: watch::Receiver<Arc<CatalogView>>,
+    accepted: &watch::Sender<Arc<CatalogView>>,
+    mut file: SeenFile,
+    mut seen: Seen,
+) -> String {
+    source.mark_changed();
+    while source.changed().await.is_ok() {
+        let view = Arc::clone(&source.borrow_and_update());
+        // The first views of a process may come from a member that lags.
+        if view.version() < seen.version {
+            continue;
+        }
+        if let Err(older) = check(seen, view.version(), view.era_at(seen.version)) {
+            return older.to_string();
+        }
+        seen = seen_in(&view);
+        let saving = tokio::task::spawn_blocking(move || (file.save(seen), file));
+        let saved;
+        (saved, file) = match saving.await {
+            Ok(done) => done,
+            Err(error) => return error.to_string(),
+        };
+        match saved {
+            Ok(()) => {}
+            // A full disk takes no rows either, and only a newer view can free space.
+            Err(error @ IdentityError::Full { .. }) => warn!(%error, "the version of the catalog is not noted"),
+            Err(error) => return error.to_string(),
+        }
+        accepted.send_replace(view);
+    }
+    "the catalog is no longer followed".to_owned()
+}
+
+fn seen_in(view: &CatalogView) -> Seen {
+    Seen { version: view.version(), era: view.era_at(view.version()) }
+}
+
+/// Checks that a catalog of `version` continues `seen`. `era` is that catalog's era at the version of `seen`.
+fn check(seen: Seen, version: CatalogVersion, era: StartMark) -> Result<(), OlderCatalog> {
+    let own = seen.version;
+    if version < own {
+        return Err(OlderCatalog(format!("it has version {version}, the node has seen version {own}")));
+    }
+    if era != seen.era {
+        return Err(OlderCatalog(format!("it has reached version {own} by other changes than the node has seen")));
+    }
+    Ok(())
+}
+
+fn check_answer(seen: Seen, answer: &wire::LineageResponse) -> Result<(), OlderCatalog> {
+    check(seen, CatalogVersion(answer.version), StartMark(answer.era))
+}
+
+/// Checks the leader's catalog at the start of a node, before its folder is changed. Waits for a leader without a
+/// limit, and returns the highest id that a chunk has had.
+pub async fn check_leader(cluster: &Cluster, seen: Seen) -> Result<ChunkId, OlderCatalog> {
+    loop {
+        match cluster.meta.lineage(seen.version, Instant::now() + ASK_WAIT).await {
+            Ok(answer) => return check_answer(seen, &answer).map(|()| ChunkId(answer.last_chunk)),
+            Err(error) => warn!(%error, "the meta group does not answer yet"),
+        }
+        tokio::time::sleep(ASK_PAUSE).await;
+    }
+}
+
+/// Checks the catalog of the member at `address` while the node runs. Returns false if the member gives no answer as
+/// the leader of this cluster.
+pub async fn check_member(cluster: &Cluster, id: ClusterId, address: &str) -> Result<bool, OlderCatalog> {
+    let view = cluster.catalog.current();
+    let mut client = cluster.meta.client(address);
+    let asked = client.lineage(wire::LineageRequest { version: view.version().0 });
+    let Ok(Ok(answer)) = tokio::time::timeout(ASK_WAIT, asked).await else { return Ok(false) };
+    let answer = answer.into_inner();
+    if answer.not_leader.is_some() || answer.cluster_id != id.to_string() {
+        return Ok(false);
+    }
+    let is_replaced = view.node(NodeId(answer.node)).is_some_and(|node| node.incarnation.0 > answer.incarnation);
+    match check_answer(seen_in(&view), &answer) {
+        // That process ends at the first heartbeat, which names the later start. Its successor may still be running.
+        Err(error) if is_replaced => error!(address, %error, "an access node was started elsewhere"),
+        checked => checked?,
+    }
+    Ok(true)
+}
+
+/// Repeats [`check_member`] until the member has answered.
+pub async fn check_member_later(cluster: &Cluster, id: ClusterId, address: &str) -> Result<(), OlderCatalog> {
+    loop {
+        tokio::time::sleep(ASK_PAUSE).await;
+        if check_member(cluster, id, address).await? {
+            return Ok(());
+        }
+    }
+}
+
+/// A chunk as a shard has it.
+#[derive(Clone, Copy)]
+struct Stored {
+    chunk: ChunkId,
+    table: TableId,
+    epoch: Epoch,
+}
+
+/// Checks the catalog by the node's chunks, for a folder of a release that noted no catalog.
+pub async fn check_chunks(
+    cluster: &Cluster,
+    shards: &[ShardHandle<Shard>],
+    last_chunk: ChunkId,
+) -> Result<(), OlderCatalog> {
+    let (view, stored) = loop {
+        let view = cluster.confirmed_view(Instant::now() + ASK_WAIT);
+        match futures::try_join!(view, futures::future::try_join_all(shards.iter().map(stored_on))) {
+            Ok(both) => break both,
+            Err(error) => debug!(%error, "the chunks are not compared with the catalog yet"),
+        }
+        tokio::time::sleep(ASK_PAUSE).await;
+    };
+    let evidence = stored.into_iter().flatten().find_map(|stored| evidence_in(stored, &view, last_chunk));
+    evidence.map_or(Ok(()), |evidence| Err(OlderCatalog(evidence)))
+}
+
+async fn stored_on(shard: &ShardHandle<Shard>) -> Result<Vec<Stored>, Refusal> {
+    let list = |shard: Shard| async move {
+        let stored = |chunk| Some(Stored { chunk, table: shard.table_of(chunk)?, epoch: shard.log_end(chunk)?.0 });
+        Ok(shard.chunks().into_iter().filter_map(stored).collect())
+    };
+    shard.call(Lane::Control, list).await
+}
+
+/// Why a chunk cannot stem from the history of `view`, if it cannot.
+fn evidence_in(Stored { chunk, table, epoch }: Stored, view: &CatalogView, last_chunk: ChunkId) -> Option<String> {
+    if chunk > last_chunk {
+        return Some(format!("it has never had chunk {chunk}, which the node holds"));
+    }
+    let known = view.chunk(chunk).or_else(|| view.dropping(chunk))?;
+    if known.table != table {
+        return Some(format!("its chunk {chunk} is of table {}, the node's is of table {table}", known.table));
+    }
+    (known.epoch < epoch).then(|| format!("its chunk {chunk} has epoch {}, the node's has epoch {epoch}", known.epoch))
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::catalog::{CatalogDelta, Noun};
+    use meridian_proto::era;
+
+    use super::*;
+    use crate::seen;
+
+    /// A view of `version` with eras of (first version, mark).
+    fn view(version: u64, eras: &[(u64, u64)]) -> Arc<CatalogView> {
+        let era = |(first, mark): &(u64, u64)| Noun::Setting(era::setting(CatalogVersion(*first), StartMark(*mark)));
+        let (from, to, changed) = (CatalogVersion(0), CatalogVersion(version), eras.iter().map(era).collect());
+        Arc::new(CatalogView::default().apply(&CatalogDelta { from, to, changed, removed: Vec::new() }).unwrap())
+    }
+
+    #[tokio::test]
+    async fn a_lagging_view_waits_a_newer_one_is_on_disk_first_and_another_history_is_refused() {
+        let folder = tempfile::tempdir().unwrap();
+        let (source, views) = watch::channel(view(3, &[(1, 7)]));
+        let (failures, mut failed) = watch::channel(None);
+        let seen = Seen { version: CatalogVersion(5), era: StartMark(8) };
+        let lineage = Lineage::start(&CatalogWatch::relayed(views), folder.path(), seen, Arc::new(failures)).unwrap();
+        let soon = |wait| Instant::now() + wait;
+        assert!(lineage.catalog.wait_for(CatalogVersion(1), soon(ASK_PAUSE)).await.is_err());
+
+        source.send_replace(view(9, &[(1, 7), (4, 8), (6, 9)]));
+        lineage.catalog.wait_for(CatalogVersion(9), soon(ASK_WAIT * 6)).await.unwrap();
+        assert_eq!(seen::read(folder.path()).unwrap(), Seen { version: CatalogVersion(9), era: StartMark(9) });
+        assert_eq!(*failed.borrow(), None);
+
+        source.send_replace(view(20, &[(1, 7), (4, 8), (6, 9), (9, 10)]));
+        let reason = failed.wait_for(Option::is_some).await.unwrap().clone().unwrap();
+        assert!(reason.contains("it has reached version 9 by other changes"), "{reason}");
+        assert_eq!(lineage.catalog.current().version(), CatalogVersion(9));
+        assert_eq!(seen::read(folder.path()).unwrap().version, CatalogVersion(9));
+    }
+}

@@ -1,0 +1,88 @@
+//! Records the history of the catalog, so that a data node can tell it from the history of an older copy (R15).
+
+use meridian_proto::catalog::{NounKey, Setting};
+use meridian_proto::{CatalogVersion, ChunkId, StartMark, era};
+
+use super::{Answer, Catalog, Proposal};
+
+/// The setting with the end of the oracle's window.
+const ORACLE_UPTO: &str = "oracle.upto";
+
+impl Catalog {
+    /// Applies a proposal of the leader whose process has the mark `leader`. Entries of releases without eras have no
+    /// mark.
+    pub fn apply_entry(&mut self, index: u64, proposal: Proposal, leader: StartMark) -> Answer {
+        let (before, version) = (self.version, CatalogVersion(index));
+        let answer = self.apply_proposal(index, proposal);
+        if !leader.is_said() {
+            return answer;
+        }
+        // A copy from before this window would give timestamps below stored commits, so the window counts as a change.
+        if self.oracle_upto != answer.oracle_before {
+            self.record(version, Setting { name: ORACLE_UPTO.to_owned(), value: self.oracle_upto.to_string() });
+        }
+        if self.version == version && self.era_at(version) != leader {
+            // The era includes the entries without a change before it. Another history may have changes there.
+            self.record(version, era::setting(CatalogVersion(before.0 + 1), leader));
+        }
+        answer
+    }
+
+    #[must_use]
+    pub fn era_at(&self, version: CatalogVersion) -> StartMark {
+        era::at(&self.settings, version)
+    }
+
+    /// The highest id that a chunk has had.
+    #[must_use]
+    pub fn last_chunk(&self) -> ChunkId {
+        ChunkId(self.counters.chunk)
+    }
+
+    fn record(&mut self, version: CatalogVersion, Setting { name, value }: Setting) {
+        self.changed.insert(NounKey::Setting(name.clone()));
+        self.settings.insert(name, value);
+        self.version = version;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use meridian_proto::command::Command;
+    use meridian_proto::{ProducerId, Sequence, Ts};
+
+    use super::*;
+
+    fn apply(catalog: &mut Catalog, index: u64, leader: u64, command: Command) {
+        let proposal = Proposal { producer: ProducerId(0), sequence: Sequence(0), command };
+        catalog.apply_entry(index, proposal, StartMark(leader)).outcome.unwrap();
+    }
+
+    fn set(value: u64) -> Command {
+        Command::SetSetting { name: "a".to_owned(), value: Some(value.to_string()) }
+    }
+
+    #[test]
+    fn a_copy_that_goes_on_has_another_era_after_the_last_shared_change() {
+        let mut catalog = Catalog::default();
+        apply(&mut catalog, 1, 0, set(1));
+        apply(&mut catalog, 2, 7, set(2));
+        let mut copy = Catalog::decode(&catalog.encode()).unwrap();
+        apply(&mut catalog, 3, 7, set(3));
+        apply(&mut catalog, 4, 9, Command::AllocateProducer);
+        apply(&mut catalog, 5, 9, set(5));
+        // Entry 3 of the copy is the blank one of its new leader.
+        (4..=5).for_each(|index| apply(&mut copy, index, 8, set(index)));
+        let eras = |of: &Catalog| [1, 2, 3, 4, 5].map(|version| of.era_at(CatalogVersion(version)).0);
+        assert_eq!((eras(&catalog), eras(&copy)), ([0, 7, 7, 9, 9], [0, 7, 8, 8, 8]));
+    }
+
+    #[test]
+    fn a_window_of_timestamps_is_a_change_unless_an_older_release_has_logged_it() {
+        let mut catalog = Catalog::default();
+        apply(&mut catalog, 1, 0, Command::ExtendOracle { upto: Ts(10) });
+        assert_eq!(catalog.version(), CatalogVersion(0));
+        apply(&mut catalog, 2, 7, Command::ExtendOracle { upto: Ts(20) });
+        assert_eq!((catalog.version(), catalog.era_at(CatalogVersion(2))), (CatalogVersion(2), StartMark(7)));
+    }
+}

@@ -1,0 +1,56 @@
+//! Eras tell apart the histories of a catalog (R15).
+//!
+//! An older copy of the meta group's folders goes on to give the same versions to other changes, so a version alone
+//! names no state. An era is a run of changes that one process of an access node has proposed as the leader, and has
+//! the random mark of that process. Two catalogs with the same era at a version are equal up to that version.
+//!
+//! The catalog keeps each era as a setting: its first version is in the name, and its mark is the value.
+
+use std::collections::BTreeMap;
+
+use crate::catalog::Setting;
+use crate::ids::{CatalogVersion, StartMark};
+
+const PREFIX: &str = "era.";
+
+/// A catalog that lacks changes which a data node has acted on, with the evidence.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error(
+    "the catalog of the access nodes is older than one that this data node has seen: {0}; they run on an old copy of \
+     their folders. Nothing was deleted, and nothing is served. Stop the access nodes, start them on their newest \
+     folders, then start this node again"
+)]
+pub struct OlderCatalog(pub String);
+
+/// The setting for an era that begins with the change `first`.
+#[must_use]
+pub fn setting(first: CatalogVersion, mark: StartMark) -> Setting {
+    Setting { name: name(first), value: format!("{:016x}", mark.0) }
+}
+
+/// The era that `version` lies in; none for the changes of releases without eras.
+#[must_use]
+pub fn at(settings: &BTreeMap<String, String>, version: CatalogVersion) -> StartMark {
+    let found = settings.range(PREFIX.to_owned()..=name(version)).next_back();
+    found.and_then(|(_, mark)| u64::from_str_radix(mark, 16).ok()).map_or(StartMark::NONE, StartMark)
+}
+
+/// Names have one length, so that they sort by version.
+fn name(first: CatalogVersion) -> String {
+    format!("{PREFIX}{:020}", first.0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_era_lasts_until_the_next_begins() {
+        let eras = [(9, 0xa), (10, u64::MAX), (200, 0xa)];
+        let eras = eras.map(|(first, mark)| setting(CatalogVersion(first), StartMark(mark)));
+        let mut settings: BTreeMap<_, _> = eras.into_iter().map(|era| (era.name, era.value)).collect();
+        settings.extend(["balancing", "timezone"].map(|name| (name.to_owned(), "1".to_owned())));
+        let marks = [8, 9, 10, 199, 200, u64::MAX].map(|version| at(&settings, CatalogVersion(version)).0);
+        assert_eq!(marks, [0, 0xa, u64::MAX, u64::MAX, 0xa, 0xa]);
+    }
+}
