@@ -103,9 +103,10 @@ impl Life {
         self.application.progress_us.get().is_some_and(|(start_us, _)| start_us >= since_us)
     }
 
-    /// Returns at the first finding. The models are wrong from then on, so a longer run would only hide its cause.
-    pub async fn wait_for_finding(&self) {
-        while self.application.summary.borrow().findings.is_empty() {
+    /// Returns at the first wrong row. Its model is wrong from then on, so a longer run would only hide the cause.
+    pub async fn wait_for_wrong_row(&self) {
+        let of_rows = [Anomaly::Lost, Anomaly::Doubled, Anomaly::Changed, Anomaly::Ghost];
+        while of_rows.iter().all(|anomaly| self.application.summary.borrow().count(*anomaly) == 0) {
             sleep(LOOK_PAUSE).await;
         }
     }

@@ -83,10 +83,10 @@ async fn record_life(settings: &Settings, mut lab: Lab) -> Result<Record, Error>
         };
         let struck = tokio::select! {
             struck = planned => struck,
-            () = life.wait_for_finding() => Ok(()),
+            () = life.wait_for_wrong_row() => Ok(()),
         };
         life.stop();
-        // A finding can end the run in the middle of a fault, for whose end the clients' last calls wait.
+        // A wrong row can end the run in the middle of a fault, for whose end the clients' last calls wait.
         (struck, lab.heal(), clients.now_us())
     };
     let ((struck, healed, end_us), ()) = tokio::join!(strike, life.run());

@@ -94,6 +94,8 @@ fn impossible_runs_are_refused() {
         ("run --nemesis flood", "invalid value 'flood'"),
         ("run --minutes NaN", "from 0 to 1440"),
         ("run --nemesis wipe --copies 1", "cannot survive a wipe"),
+        ("run --workload life,bank", "without other workloads"),
+        ("run --no-faults", "only --workload life"),
         ("run --binary nowhere", "nowhere is missing"),
         ("check .", "could not read ./history.json"),
     ] {

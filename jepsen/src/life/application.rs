@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep, timeout};
 
-use super::calls::{Failure, outcome};
+use super::calls::{Failure, outcome, query};
 use super::model::{Anomaly, Finding, Model, Row, Table};
 use super::schema::{DEVICES_PER_TENANT, FIRST_TICK, KEPT_TICKS};
 use super::summary::Summary;
@@ -96,6 +96,10 @@ impl Application {
         self.count(kind, result.as_ref().err());
         connection.session = result.is_ok().then_some(session);
         result
+    }
+
+    pub async fn execute(&self, connection: &mut Connection, kind: &str, statement: &str) -> Result<(), Failure> {
+        self.call(connection, kind, async |session: &Session| query(session, statement).await.map(drop)).await
     }
 
     async fn connect(&self, connection: &mut Connection) -> Result<Session, Failure> {

@@ -42,15 +42,13 @@ impl Application {
 
     /// Refreshes all buckets that are kept. Only the stale ones are computed, so a forgotten change stays wrong.
     pub async fn refresh(&self, connection: &mut Connection) -> Result<(), Failure> {
-        let refresh = async |session: &Session| {
-            for Aggregate { name, expires, .. } in AGGREGATES {
-                let recent = (self.kept_from() - BUCKET_TICKS, self.tick.get() + BUCKET_TICKS);
-                let (start, end) = if expires { recent } else { (0, EVENT_TICKS) };
-                query(session, &format!("CALL refresh_continuous_aggregate('{name}', {start}, {end})")).await?;
-            }
-            Ok(())
-        };
-        self.call(connection, "refresh", refresh).await
+        for Aggregate { name, expires, .. } in AGGREGATES {
+            let recent = (self.kept_from() - BUCKET_TICKS, self.tick.get() + BUCKET_TICKS);
+            let (start, end) = if expires { recent } else { (0, EVENT_TICKS) };
+            let refresh = format!("CALL refresh_continuous_aggregate('{name}', {start}, {end})");
+            self.execute(connection, "refresh", &refresh).await?;
+        }
+        Ok(())
     }
 
     /// The tenant must not have written since the last refresh began.

@@ -12,6 +12,8 @@ use crate::Error;
 const FILE: &str = "life.json";
 /// Most findings of one kind that are kept. A lost chunk causes hundreds.
 const FINDINGS_MAX: usize = 10_000;
+/// Findings of one kind that are printed at once, since the report may be an hour away.
+const FINDINGS_PRINTED: usize = 10;
 /// Kinds of calls that must succeed at least once, or the run has not shown what it claims.
 const REQUIRED: [&str; 4] = ["transaction", "check of rows", "check of aggregates", "ALTER TABLE"];
 
@@ -48,9 +50,13 @@ impl Summary {
 
     pub fn add(&mut self, (anomaly, subject): Finding, seconds: f64) {
         let subjects = self.findings.entry(anomaly).or_default();
-        if subjects.len() < FINDINGS_MAX {
-            subjects.entry(subject).or_insert(seconds);
+        if subjects.len() >= FINDINGS_MAX || subjects.contains_key(&subject) {
+            return;
         }
+        if subjects.len() < FINDINGS_PRINTED {
+            println!("{seconds:6.1} s  {anomaly:?}: {subject}");
+        }
+        subjects.insert(subject, seconds);
     }
 
     pub fn count(&self, anomaly: Anomaly) -> usize {
