@@ -15,6 +15,8 @@ const ERRORS_MAX: usize = 10;
 const MESSAGE_BYTES_MAX: usize = 1000;
 /// Runs on one access node at a time. TimescaleDB has as many background workers by default.
 const RUNS_MAX: usize = 16;
+/// Most time by which a run may end in the leader's future while all clocks count as right.
+const SKEW_US_MAX: i64 = 10_000_000;
 /// TimescaleDB's text for a run whose process ended.
 const CRASH: &str = "job crash detected, see server logs";
 
@@ -93,7 +95,7 @@ impl Catalog {
         job.is_scheduled
             && self.setting(RESTORING).is_none()
             && self.runner_of(job).is_none()
-            && job.history.next_start.is_none_or(|start| start <= now)
+            && job.history.next_start.is_none_or(|start| start <= now || has_paused_enough(job, start, now))
     }
 
     fn runner_of(&self, job: &Job) -> Option<NodeId> {
@@ -183,6 +185,16 @@ impl Catalog {
     }
 }
 
+/// Whether a job whose last run ended in the future has had its pause. A clock was wrong then, and would stop the job
+/// for as long as it was ahead. The pause counts from the run's start, which is by the leader's clock.
+fn has_paused_enough(job: &Job, next_start: TimeUs, now: TimeUs) -> bool {
+    let (Some(start), Some(finish)) = (job.history.last_start, job.history.last_finish) else { return false };
+    let is_ahead = |time: TimeUs| time.0.saturating_sub(now.0) > SKEW_US_MAX;
+    let pause_us = next_start.0.saturating_sub(finish.0);
+    let has_paused = is_ahead(start) || now.0.saturating_sub(start.0) >= pause_us;
+    is_ahead(finish) && next_start != TimeUs::INFINITY && has_paused
+}
+
 fn keep_error(errors: &mut Vec<JobError>, error: JobError) {
     errors.push(error);
     errors.drain(..errors.len().saturating_sub(ERRORS_MAX));
@@ -244,6 +256,21 @@ mod tests {
         assert!(picked(&lab, 30).is_empty());
         lab.ok(start(NodeId(2), 2, "d:2"));
         assert_eq!(picked(&lab, 30), [take(2, 1)]);
+    }
+
+    #[test]
+    fn a_clock_that_was_ahead_stops_no_job() {
+        const DAY: i64 = 86_400_000_000;
+        let is_due = |start, finish, next_start, now| {
+            let mut lab = lab();
+            lab.ok(Command::StartJob { id: JOB, run: 1, node: NodeId(1), at: TimeUs(start) });
+            let (at, next_start) = (TimeUs(finish), TimeUs(next_start));
+            lab.ok(Command::FinishJob { id: JOB, run: 1, at, next_start, failure: None });
+            !lab.catalog.pick_runs(&[NodeId(1)], TimeUs(now)).is_empty()
+        };
+        assert!(!is_due(30, DAY, DAY + 100, 129) && is_due(30, DAY, DAY + 100, 130), "the runner's clock");
+        assert!(is_due(DAY, DAY, DAY + 100, 30), "the leader's clock");
+        assert!(!is_due(DAY, DAY, TimeUs::INFINITY.0, 30) && !is_due(30, 90, 190, 150));
     }
 
     #[test]
