@@ -46,6 +46,7 @@ mod packages;
 mod peers;
 mod placement;
 mod plan_cache;
+mod purges;
 mod pushed_changes;
 mod queries;
 mod random_changes;

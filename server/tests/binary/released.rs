@@ -91,3 +91,19 @@ async fn tables_that_a_drop_left_unreadable_are_repaired() {
     let log = participant.log();
     assert!(log.lines().any(|line| line.contains("undecided_abandoned") && line.contains("rows=2")), "{log}");
 }
+
+/// `hidden.sql` beside the archive has the statements.
+#[tokio::test]
+async fn rows_that_a_purge_has_hidden_come_back() {
+    let (_folder, mut node) = open(&releases().join("56241bd/hidden.tar.zst"));
+    assert_eq!(node.log().matches("restored rows that an older release had hidden").count(), 2);
+    for _ in 0..2 {
+        let sql = node.connect().await;
+        assert_eq!(sql.rows("SELECT * FROM t ORDER BY id").await, ["1|11", "2|20", "3|30"]);
+        assert_eq!(sql.one("SELECT count(*), max(device) FROM h").await, "900|8");
+        // A dropped column has the deleted rows purged at once.
+        sql.run("ALTER TABLE h ADD x int; ALTER TABLE t ADD x int").await;
+        sql.run("ALTER TABLE h DROP x; ALTER TABLE t DROP x").await;
+        node.restart();
+    }
+}
