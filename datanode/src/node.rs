@@ -65,6 +65,8 @@ pub struct DataNodeOptions {
     pub memtable_bytes_max: Option<usize>,
     /// How long deleted rows are kept (R24); `None` for the engine's default.
     pub history: Option<Duration>,
+    /// Memory for a shard's deletions until their purge; `None` for the engine's default.
+    pub deletion_bytes_max: Option<usize>,
     /// Age at which rows are flushed; `None` for the engine's default.
     pub flush_age: Option<Duration>,
     /// Size of a log file; `None` for the engine's default.
@@ -429,6 +431,7 @@ fn shard_options(options: &DataNodeOptions, shard: ShardId) -> ShardOptions {
     let directory = options.directory.join(format!("shard-{shard}"));
     let mut shard_options = ShardOptions::new(shard, directory, options.cluster_id, options.node);
     shard_options.history = options.history.unwrap_or(shard_options.history);
+    shard_options.deletion_bytes_max = options.deletion_bytes_max.unwrap_or(shard_options.deletion_bytes_max);
     shard_options.flush_age = options.flush_age.unwrap_or(shard_options.flush_age);
     if let Some(bytes) = options.memtable_bytes_max {
         shard_options.memtable_bytes_max = bytes;

@@ -95,6 +95,7 @@ impl Lab {
             node: self.node,
             memtable_bytes_max: None,
             history: None,
+            deletion_bytes_max: None,
             flush_age: None,
             wal_file_bytes: None,
             scan_bytes_max: SCAN_BYTES_MAX_DEFAULT,

@@ -201,6 +201,12 @@ pub const KEYS: &[Key] = &[
         meaning: "how long deleted and replaced rows are kept for running queries and transactions",
     },
     Key {
+        name: "data.deletion_memory",
+        form: Form::Bytes,
+        default: "0",
+        meaning: "memory of a shard for the rows changed within data.history; 0: its share of an eighth of node.memory",
+    },
+    Key {
         name: "data.scan_memory",
         form: Form::Bytes,
         default: "256MiB",

@@ -22,6 +22,7 @@ pub struct MemoryKeys {
     pub limit: MemoryLimit,
     statements: Key,
     messages: Key,
+    deletions: Key,
     /// Memtable, scans, rewrites and page cache of one shard.
     shard: [Key; 4],
 }
@@ -42,6 +43,7 @@ pub struct Budgets {
     pub scans: usize,
     pub rewrites: usize,
     pub page_cache: usize,
+    pub deletions: usize,
 }
 
 impl MemoryKeys {
@@ -54,6 +56,7 @@ impl MemoryKeys {
             limit: MemoryLimit::find(Path::new("/"), key("node.memory").bytes),
             statements: key("sql.memory"),
             messages: key("sql.message_memory"),
+            deletions: key("data.deletion_memory"),
             shard: ["data.memtable", "data.scan_memory", "data.rewrite_memory", "data.page_cache"].map(key),
         }
     }
@@ -66,6 +69,9 @@ impl MemoryKeys {
         if has_access {
             budgets.statements = if self.statements.bytes == 0 { limit / 4 } else { self.statements.bytes };
             budgets.messages = self.messages.at_most(limit / 16);
+        }
+        if let Some(share) = (limit / 8).checked_div(shard_count) {
+            budgets.deletions = if self.deletions.bytes == 0 { share } else { self.deletions.bytes };
         }
         let room = (limit / 4 * 3).saturating_sub(budgets.sum());
         if let Some(room) = room.checked_div(shard_count) {
@@ -95,7 +101,7 @@ impl Key {
 impl Budgets {
     /// The memory that the node holds when all budgets are used up.
     pub fn sum(&self) -> usize {
-        let shard = [self.memtable, self.scans, self.scans, self.rewrites, self.page_cache];
+        let shard = [self.memtable, self.scans, self.scans, self.rewrites, self.page_cache, self.deletions];
         let shards = shard.into_iter().fold(0, usize::saturating_add).saturating_mul(self.shard_count);
         let made_texts = meridian_planner::context::made_bytes_max(self.statements);
         [self.statements, made_texts, self.messages].into_iter().fold(shards, usize::saturating_add)
@@ -209,6 +215,7 @@ mod tests {
         let ample = budgets(65536 * MIB, &[], true, 4);
         assert_eq!((ample.memtable, ample.page_cache, ample.messages), (256 * MIB, 128 * MIB, 128 * MIB));
         let mixed = budgets(1024 * MIB, &[("data.memtable", "512MiB"), ("data.page_cache", "0")], false, 1);
-        assert_eq!((mixed.memtable, mixed.scans / MIB, mixed.page_cache), (512 * MIB, 85, 0));
+        assert_eq!((mixed.memtable, mixed.scans / MIB, mixed.page_cache), (512 * MIB, 42, 0));
+        assert_eq!((ample.deletions, mixed.deletions), (2048 * MIB, 128 * MIB));
     }
 }

@@ -35,6 +35,7 @@ pub async fn start(node: &Node, cluster: Cluster) -> Result<DataNode, Failure> {
         memtable_bytes_max: Some(node.budgets.memtable),
         wal_file_bytes: Some(node.config.wal_file_bytes),
         scan_bytes_max: node.budgets.scans,
+        deletion_bytes_max: Some(node.budgets.deletions),
         rewrite_bytes_max: Some(node.budgets.rewrites),
         page_cache_bytes_max: Some(node.budgets.page_cache),
         memory_wait: Some(node.config.memory_wait),

@@ -35,6 +35,7 @@ pub fn budgets(config: &Config, folder: &DataFolder) -> Budgets {
         shards = shard_count,
         memtable_mib = budgets.memtable >> 20,
         scans_mib = budgets.scans >> 20,
+        deletions_mib = budgets.deletions >> 20,
         rewrites_mib = budgets.rewrites >> 20,
         page_cache_mib = budgets.page_cache >> 20,
         "memory budgets add up to {} MiB of {} MiB ({})",

@@ -63,3 +63,14 @@ async fn an_update_of_one_row_keeps_little_memory() {
     // Four bytes for each row of a batch would be 16 MB.
     assert!(after < before + (8 << 20), "{before} bytes became {after}");
 }
+
+#[tokio::test]
+async fn changes_that_outgrow_their_memory_are_refused_and_change_nothing() {
+    let node = Node::start_with(&["--set", "data.deletion_memory=64KiB"]);
+    let sql = node.connect().await;
+    sql.run("CREATE TABLE u (id int, n int); INSERT INTO u SELECT generate_series(1, 5000), 0").await;
+    let (sqlstate, message) = sql.fail("UPDATE u SET n = 1").await;
+    assert!(sqlstate == "53200" && message.contains("data.deletion_memory"), "{sqlstate} {message}");
+    sql.run("UPDATE u SET n = 1 WHERE id <= 1000").await;
+    assert_eq!(sql.one("SELECT count(*), sum(n) FROM u").await, "5000|1000");
+}
