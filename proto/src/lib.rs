@@ -56,4 +56,4 @@ pub use time::{TimeRange, TimeUs};
 pub use types::SqlType;
 
 /// Version of the messages between nodes. A node refuses any other version.
-pub const WIRE_VERSION: u32 = 1;
+pub const WIRE_VERSION: u32 = 2;

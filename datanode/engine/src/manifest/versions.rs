@@ -42,7 +42,7 @@ impl Versions {
     }
 }
 
-/// The first promise that a rewrite of `inputs` into `fresh` breaks. `left_out` counts the deleted rows that it removes.
+/// The first promise that a rewrite of `inputs` into `fresh` breaks. `left_out` counts the rows that it removes.
 pub fn validate_rewrite(inputs: &[SegmentV2], left_out: u64, fresh: &[SegmentV2]) -> Result<(), String> {
     let rows = |segments: &[SegmentV2]| segments.iter().map(|segment| segment.rows).sum::<u64>();
     if rows(inputs) != left_out + rows(fresh) {
