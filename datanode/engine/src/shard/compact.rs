@@ -3,7 +3,7 @@
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
-use futures::lock::Mutex;
+use futures::lock::{Mutex, MutexGuard};
 use meridian_proto::ChunkId;
 use tracing::debug;
 
@@ -72,6 +72,12 @@ impl<D: Disk> Inner<D> {
                 }
             }
         }
+    }
+
+    /// Waits for the right to rewrite the chunk. The chunk may be removed meanwhile, and a copy may have its folder.
+    pub async fn take_turn<'a>(&'a self, chunk: &'a Chunk<D>) -> Result<[MutexGuard<'a, ()>; 2], EngineError> {
+        let turn = [self.rewrites.turn.lock().await, chunk.rewriting.lock().await];
+        if chunk.is_leaving() { Err(EngineError::Interrupted("the chunk is removed")) } else { Ok(turn) }
     }
 
     /// Runs all compactions that are due now; returns their number.
@@ -162,8 +168,7 @@ impl<D: Disk> Inner<D> {
 
     /// Runs the chunk's next compaction; false when none is due any more.
     async fn compact_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>) -> Result<bool, EngineError> {
-        let _turn = self.rewrites.turn.lock().await;
-        let _rewriting = chunk.rewriting.lock().await;
+        let _turn = self.take_turn(chunk).await?;
         let started = executor::now();
         let rewrite = {
             let state = chunk.state.borrow();

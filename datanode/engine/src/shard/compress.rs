@@ -168,8 +168,7 @@ impl<D: Disk> Inner<D> {
         wish: Lsn,
         order: RowOrder,
     ) -> Result<CompressOutcome, EngineError> {
-        let _turn = self.rewrites.turn.lock().await;
-        let _rewriting = chunk.rewriting.lock().await;
+        let _turn = self.take_turn(chunk).await?;
         // A rewrite works from the manifest, so the manifest must know every decision (R8).
         self.flush_chunk(chunk).await?;
         let Some((rewrite, bytes_before)) = self.plan_compression(chunk, order) else {
@@ -210,8 +209,7 @@ impl<D: Disk> Inner<D> {
         chunk: &Rc<Chunk<D>>,
         wish: Lsn,
     ) -> Result<DecompressOutcome, EngineError> {
-        let _turn = self.rewrites.turn.lock().await;
-        let _rewriting = chunk.rewriting.lock().await;
+        let _turn = self.take_turn(chunk).await?;
         self.flush_chunk(chunk).await?;
         let is_compressed = chunk.state.borrow().files.compression.is_some();
         if !is_compressed {

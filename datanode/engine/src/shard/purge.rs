@@ -40,8 +40,7 @@ impl<D: Disk> Inner<D> {
     /// Raises the horizon, rewrites the segments without the deleted rows, and then forgets the deletions. Each step
     /// leaves a state that readers, a crash and a copy may meet (R31).
     async fn purge_chunk(self: &Rc<Self>, chunk: &Rc<Chunk<D>>, which: &Purgeable) -> Result<(), EngineError> {
-        let _turn = self.rewrites.turn.lock().await;
-        let _rewriting = chunk.rewriting.lock().await;
+        let _turn = self.take_turn(chunk).await?;
         // Chosen before the flush, so that all rows that they hit are in segments that the manifest knows as committed.
         let is_due = |(lsn, _): &&(Lsn, Rc<Deletion>)| match which {
             Purgeable::All => true,

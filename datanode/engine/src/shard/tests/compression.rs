@@ -171,3 +171,20 @@ fn a_damaged_segment_is_reported_and_not_compressed_away() {
         ));
     });
 }
+
+#[test]
+fn a_chunk_that_is_removed_before_its_turn_is_not_damaged() {
+    crate::pace::executor::simulate(1, async {
+        let (_, shard) = open_simulated(1).await;
+        shard.write(write(1, 0..10)).await.unwrap();
+        shard.flush().await.unwrap();
+        let turn = shard.inner().rewrites.turn.lock().await;
+        let removal = async {
+            crate::pace::executor::sleep(Duration::from_secs(1)).await;
+            shard.remove_chunk(CHUNK).await.unwrap();
+            drop(turn);
+        };
+        let (compressed, ()) = futures::join!(shard.compress(CHUNK, EPOCH, CompressionOrder::default()), removal);
+        assert!(matches!(compressed, Err(Refusal::Unavailable(_))), "{compressed:?}");
+    });
+}
