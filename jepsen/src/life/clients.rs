@@ -74,7 +74,7 @@ impl Application {
                     0 => self.add_column(connection, table, round % 2 == 1).await,
                     1 => self.execute(connection, "decompression", DECOMPRESS).await,
                     2 => self.execute(connection, "ALTER TABLE", &drop_column(table)).await,
-                    3 => self.check_jobs(connection).await.and(self.wake_jobs(connection).await),
+                    3 => self.check_jobs(connection).await,
                     _ if data_nodes.is_empty() => Ok(()),
                     _ => self.hand_over(connection, &data_nodes[round % data_nodes.len()]).await,
                 };
@@ -130,19 +130,6 @@ impl Application {
         let failures = rows.iter().map(|row| Failure::new(&row[0], row[1].clone()));
         let unexpected = failures.filter(|failure| !failure.is_expected());
         self.report(unexpected.map(|failure| (Anomaly::UnexpectedError, format!("a policy: {failure}"))));
-        Ok(())
-    }
-
-    /// A job that ended on a node whose clock was ahead waits for that clock's time, which may be days away.
-    async fn wake_jobs(&self, connection: &mut Connection) -> Result<(), Failure> {
-        let sleeping =
-            "SELECT job_id FROM timescaledb_information.jobs WHERE next_start > now() + INTERVAL '30 seconds'";
-        let jobs =
-            self.call(connection, "check of jobs", async |session: &Session| query(session, sleeping).await).await?;
-        for job in jobs.concat() {
-            let wake = format!("SELECT alter_job({job}, next_start => '2000-01-01')");
-            self.execute(connection, "start of a postponed job", &wake).await?;
-        }
         Ok(())
     }
 
