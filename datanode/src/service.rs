@@ -9,7 +9,7 @@ use std::time::Duration;
 use datafusion::execution::runtime_env::RuntimeEnv;
 use futures::future::{join_all, try_join_all};
 use meridian_client::cluster::{CatalogView, Cluster};
-use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo};
+use meridian_engine::{Answer as Outcome, Decide, Decision, Question, Resolve, Shard, ShardStatus, Undo, WriteMode};
 use meridian_proto::{
     CatalogVersion, ChunkId, Incarnation, NodeId, Refusal, ShardId, TransactionId, Ts, WIRE_VERSION, wire,
 };
@@ -115,7 +115,12 @@ impl Inner {
         self.office.check_snapshot(write.snapshot.max(floor.unwrap_or_default())).await?;
         let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
         let has_lost_rows = portion.is_some_and(|portion| !self.portions.fill(portion, &mut write));
-        let lacks_locks = || call.has_locks && !self.locks.holds(write.chunk, write.transaction);
+        let (transaction, is_stage) = (write.transaction, write.mode != WriteMode::OnePhase);
+        if call.has_locks && is_stage {
+            // R13: a search for silent gateways may have listed the stages before this one.
+            self.renewals.renew(transaction, Instant::now());
+        }
+        let lacks_locks = || call.has_locks && !self.locks.holds(chunk.chunk, transaction);
         // Without its locks a write is a duplicate or is refused. Two duplicates would wait for each other's stages.
         let came_without_locks = lacks_locks();
         if write.deleted.is_some() && !came_without_locks {
@@ -138,6 +143,10 @@ impl Inner {
         };
         let written = seat.shard.call(Lane::Write, append).await?;
         self.portions.remove(portion);
+        // R21: a stage protects the locks only from now on.
+        if is_stage && !has_lost_locks && lacks_locks() {
+            return Err(lost_locks());
+        }
         Ok(wire::WriteResponse {
             commit: written.commit.map_or(0, |commit| commit.0),
             max_read: written.max_read.0,

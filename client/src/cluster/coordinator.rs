@@ -103,6 +103,12 @@ impl Coordinator {
         self.pieces.get(&chunk).copied().unwrap_or(0)
     }
 
+    /// Whether a chunk has got a piece that it has not refused.
+    #[must_use]
+    pub fn has_stage(&self, chunk: ChunkId) -> bool {
+        self.pieces.get(&chunk) != self.refused.get(&chunk)
+    }
+
     /// Chunks with stages.
     pub fn participants(&self) -> impl Iterator<Item = ChunkId> + '_ {
         self.pieces.keys().copied()
@@ -124,9 +130,7 @@ impl Coordinator {
                 assert_eq!(self.unacknowledged, 0, "deciding before the last stage is acknowledged");
                 let mut decide = self.decide(holder);
                 // A chunk that refused all its pieces has no stage, and cannot log a commit.
-                decide
-                    .participants
-                    .retain(|chunk| *chunk == holder || self.pieces.get(chunk) != self.refused.get(chunk));
+                decide.participants.retain(|chunk| *chunk == holder || self.has_stage(*chunk));
                 End::Decide(decide)
             }
         }

@@ -243,6 +243,7 @@ impl Transaction {
         let rows = batch.num_rows() as u64;
         let mut parts = self.inner.locate(table, &batch, stamp.version).await?;
         if let [(chunk, _)] = parts[..]
+            && self.relies_only_on(chunk)
             && let Some((_, part)) = parts.pop()
         {
             self.confirm_old_locks().await?;
@@ -260,6 +261,7 @@ impl Transaction {
             let piece = self.core.stage(chunk);
             self.start_piece(piece, part.rows, None, table.schema.version, stamp).await?;
         }
+        self.start_traces().await?;
         self.settle().await?;
         Ok(rows)
     }
@@ -338,10 +340,14 @@ impl Transaction {
         }
     }
 
-    /// Tells the participants the decision in the background. Without other participants the locks are released now.
+    /// Tells the participants the decision in the background. If only the holder has rows, the locks are released now.
     async fn hand_on(&self, decide: Decide, commit: Ts, held: locks::Held) {
         if decide.participants == [decide.holder] {
             self.inner.settle(self.id);
+            return locks::unlock_now(&self.inner, self.id, held).await;
+        }
+        if decide.participants.iter().all(|chunk| *chunk == decide.holder || held.traced.contains(chunk)) {
+            tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, locks::Held::default()));
             return locks::unlock_now(&self.inner, self.id, held).await;
         }
         tokio::spawn(resolve_all(Arc::clone(&self.inner), self.id, decide, commit, held));

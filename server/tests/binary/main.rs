@@ -37,6 +37,7 @@ mod keys;
 mod leaves;
 mod limits;
 mod long_texts;
+mod lost_locks;
 mod membership;
 mod memory;
 mod migrations;

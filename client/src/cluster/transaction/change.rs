@@ -123,7 +123,7 @@ impl Transaction {
                 self.start_piece(piece, rows.slice(0, piece_rows), None, table.schema.version, stamp).await?;
                 rows = rows.slice(piece_rows, rows.num_rows() - piece_rows);
             }
-            if is_only_chunk && !self.core.has_writes() {
+            if is_only_chunk && !self.core.has_writes() && self.relies_only_on(chunk) {
                 self.confirm_old_locks().await?;
                 let piece = self.core.only(chunk);
                 let mut request = self.inner.piece_request(self.id, piece, &rows, table.schema.version, stamp)?;

@@ -1,5 +1,5 @@
 //! Locks of a transaction, held until its end: on keys before rows are inserted with them, on rows before they are
-//! changed (R21).
+//! changed (R21). Before its commit a transaction leaves a trace, a stage without rows, wherever it has only locks.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -8,11 +8,11 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::future::join_all;
 use meridian_proto::catalog::Table;
-use meridian_proto::{CatalogVersion, ChunkId, NodeId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
+use meridian_proto::{CatalogVersion, ChunkId, CommandId, NodeId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
 
-use super::{Inner, Patience, Route, Transaction, WRITE_TIMEOUT, change, wire_transaction};
+use super::{Inner, Patience, Route, StatementStamp, Transaction, WRITE_TIMEOUT, change, wire_transaction};
 use crate::cluster::coordinator::End;
 use crate::cluster::data::is_dead;
 
@@ -55,6 +55,10 @@ pub(super) struct Held {
     chunks: BTreeMap<ChunkId, (Instant, CatalogVersion)>,
     /// Chunks with a lock that only makes schema changes wait. Its loss is harmless: rows name their schema (R18).
     announced: BTreeSet<ChunkId>,
+    /// Chunks with locks on keys or rows, on which the transaction's writes rely.
+    relied_on: BTreeSet<ChunkId>,
+    /// Chunks whose only stage is a trace.
+    pub traced: BTreeSet<ChunkId>,
     /// Chunks in which locks were asked for, with whatever answer.
     asked: BTreeSet<ChunkId>,
     nodes: BTreeSet<NodeId>,
@@ -132,6 +136,7 @@ impl Transaction {
             if response.is_locked {
                 if !is_empty {
                     self.held.chunks.insert(chunk, (Instant::now(), route.version));
+                    self.held.relied_on.extend((!all).then_some(chunk));
                 }
                 return Ok(response);
             }
@@ -147,11 +152,14 @@ impl Transaction {
 
     /// Makes schema changes wait for this transaction, as if it had staged rows in the chunk.
     pub async fn announce(&mut self, chunk: ChunkId, wait: LockWait) -> Result<(), Refusal> {
-        let had_locks = self.has_locks_in(chunk);
+        let (had_locks, relied) = (self.has_locks_in(chunk), self.held.relied_on.contains(&chunk));
         // No key has this hash in practice, so only a lock on the whole chunk conflicts.
         self.lock(chunk, Lock { shared: vec![0], ..Lock::default() }, Ts(0), wait).await?;
         if !had_locks && self.held.chunks.remove(&chunk).is_some() {
             self.held.announced.insert(chunk);
+        }
+        if !relied {
+            self.held.relied_on.remove(&chunk);
         }
         Ok(())
     }
@@ -188,12 +196,35 @@ impl Transaction {
         self.lock(chunk, lock, unchanged_since.unwrap_or(Ts(u64::MAX)), wait).await.map(drop)
     }
 
-    /// Checks the locks before a decision.
-    pub(super) async fn confirm_locks(&self) -> Result<(), Refusal> {
-        match self.core.end() {
-            End::Decide(_) => self.confirm_old_locks().await,
-            End::Nothing | End::Committed(_) => Ok(()),
+    /// Makes sure that the locks last until the decision.
+    pub(super) async fn confirm_locks(&mut self) -> Result<(), Refusal> {
+        if !matches!(self.core.end(), End::Decide(_)) {
+            return Ok(());
         }
+        self.start_traces().await?;
+        let confirmed = self.confirm_old_locks().await;
+        self.settle().await.and(confirmed)
+    }
+
+    /// Whether a write to this chunk relies on no lock elsewhere. Only then can the chunk commit it in one phase.
+    pub(super) fn relies_only_on(&self, chunk: ChunkId) -> bool {
+        self.held.relied_on.iter().all(|locked| *locked == chunk)
+    }
+
+    /// Sends a trace to each chunk that has locks of the transaction and no stage. A primary refuses the trace if it
+    /// lacks the locks. Afterwards every primary of the chunk keeps others out until it has the decision (R21).
+    pub(super) async fn start_traces(&mut self) -> Result<(), Refusal> {
+        let view = self.inner.cluster.catalog.current();
+        let due: Vec<ChunkId> = self.held.relied_on.iter().copied().filter(|id| !self.core.has_stage(*id)).collect();
+        for chunk in due {
+            let Some(table) = view.chunk(chunk).and_then(|chunk| view.stored_table(chunk.table)) else { continue };
+            let command = self.last_command.unwrap_or(CommandId(0));
+            let stamp = StatementStamp { snapshot: Ts(0), version: view.version(), command };
+            let (piece, nothing) = (self.core.stage(chunk), RecordBatch::new_empty(table.schema.arrow()));
+            self.held.traced.insert(chunk);
+            self.start_piece(piece, nothing, None, table.schema.version, stamp).await?;
+        }
+        Ok(())
     }
 
     /// Checks that the locks still exist. A new primary does not have them, and others may have changed the rows
@@ -202,7 +233,8 @@ impl Transaction {
         let view = self.inner.cluster.catalog.current();
         // Every new primary changes the catalog.
         let is_old = |(since, version): &(Instant, _)| since.elapsed() >= CONFIRM_AFTER || *version != view.version();
-        let due = self.held.chunks.iter().filter(|(chunk, granted)| is_old(granted) && view.chunk(**chunk).is_some());
+        let untraced = self.held.chunks.iter().filter(|(chunk, _)| !self.held.traced.contains(*chunk));
+        let due = untraced.filter(|(chunk, granted)| is_old(granted) && view.chunk(**chunk).is_some());
         let asked = due.map(|(chunk, _)| {
             let request = wire::LockRequest {
                 wire_version: WIRE_VERSION,

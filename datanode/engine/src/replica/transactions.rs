@@ -234,9 +234,11 @@ impl Replica {
     }
 
     /// Stages whose holders a reader must ask. A stage that this chunk decides commits above every snapshot read here.
+    /// So do the later rows of a stage that has none yet.
     #[must_use]
     pub fn foreign_stages(&self) -> Vec<(TransactionId, ChunkId)> {
-        self.stages().filter(|(_, holder)| *holder != self.chunk).collect()
+        let with_rows = self.state.stages.iter().filter(|(_, stage)| stage.time.is_some());
+        with_rows.map(|(id, stage)| (*id, stage.holder)).filter(|(_, holder)| *holder != self.chunk).collect()
     }
 
     fn phase(&self, id: TransactionId) -> Phase {

@@ -1,0 +1,83 @@
+//! Locks on keys and rows whose chunk gets a new primary while their transaction commits (R21).
+
+use crate::common::{Cluster, Sql, meridian, sqlstate_of};
+
+fn cluster_with_two_copies() -> Cluster {
+    let (mut cluster, flags) = (Cluster::start(0, 0), ["--set", "cluster.dead_after=8s"]);
+    cluster.add_access("an1", &flags);
+    let address = cluster.access[0].cluster_address();
+    assert_eq!(meridian(&["cluster", "init", "--cluster", &address, "--replication-factor", "2"]).code, Some(0));
+    for name in ["dn1", "dn2", "dn3", "dn4"] {
+        cluster.add_data(name, &flags);
+    }
+    cluster.wait_ready();
+    cluster
+}
+
+/// The primary of a table's only chunk, and all nodes that have it.
+async fn place_of(sql: &Sql, table: &str) -> (String, String) {
+    let of_table = format!("FROM meridian_information.placement WHERE table_name = '{table}'");
+    sql.wait_for(&format!("SELECT live_copies {of_table}"), &["2"]).await;
+    let row = sql.one(&format!("SELECT primary_node, in_sync {of_table}")).await;
+    row.split_once('|').map(|(primary, in_sync)| (primary.to_owned(), in_sync.to_owned())).unwrap()
+}
+
+async fn state(sql: &Sql, statement: &str) -> String {
+    sql.try_rows(statement).await.map_or_else(|error| sqlstate_of(&error), |_| "done".to_owned())
+}
+
+#[tokio::test]
+async fn locks_outlast_their_primary_until_the_decision() {
+    let mut cluster = cluster_with_two_copies();
+    let sql = cluster.connect().await;
+    sql.run("CREATE TABLE parent (id int PRIMARY KEY, v int)").await;
+    sql.run("INSERT INTO parent VALUES (1, 0), (2, 0), (3, 0)").await;
+    let (parent_primary, parent_nodes) = place_of(&sql, "parent").await;
+    let mut number = 0;
+    let (child, child_primary) = loop {
+        number += 1;
+        let child = format!("child{number}");
+        sql.run(&format!("CREATE TABLE {child} (p int REFERENCES parent)")).await;
+        sql.run(&format!("INSERT INTO {child} VALUES (NULL)")).await;
+        let (primary, nodes) = place_of(&sql, &child).await;
+        if !parent_nodes.contains(&primary) && !nodes.contains(&parent_primary) {
+            break (child, primary);
+        }
+        assert!(number < 12, "no table lies apart from {parent_nodes}");
+        sql.run(&format!("ALTER TABLE {child} DROP CONSTRAINT {child}_p_fkey")).await;
+    };
+    let [referrer, locker, alone] = [cluster.connect().await, cluster.connect().await, cluster.connect().await];
+    referrer.run(&format!("BEGIN; INSERT INTO {child} VALUES (1); TABLE {child}")).await;
+    locker
+        .run(&format!("BEGIN; SELECT * FROM parent WHERE id = 2 FOR UPDATE; INSERT INTO {child} VALUES (NULL)"))
+        .await;
+    locker.run(&format!("TABLE {child}")).await;
+    let position = |name: &str| cluster.data.iter().position(|node| node.name() == name).unwrap();
+    let (stopped, restarted) = (position(&child_primary), position(&parent_primary));
+
+    cluster.data[stopped].signal(libc::SIGSTOP);
+    let insert = format!("INSERT INTO {child} VALUES (3)");
+    let others = async {
+        sql.wait_for("SELECT count(*) FROM pg_stat_activity WHERE state = 'active'", &["4"]).await;
+        cluster.data[restarted].restart();
+        assert_eq!(sql.one("SELECT count(*) FROM parent").await, "3", "a query waits for no decision");
+        let updated = state(&sql, "SET LOCAL lock_timeout = 100; UPDATE parent SET v = 1 WHERE id = 2").await;
+        let committing = "SELECT count(*) FROM pg_stat_activity WHERE state = 'active' AND query = 'COMMIT'";
+        // On a slow machine the failover may have ended the commits by now.
+        let updated = if sql.one(committing).await == "2" { updated } else { "55P03".to_owned() };
+        let second = cluster.connect().await;
+        let delete = |id| format!("DELETE FROM parent WHERE id = {id}");
+        let (first, third) = (delete(1), delete(3));
+        (updated, tokio::join!(state(&sql, &first), state(&second, &third)))
+    };
+    let (referred, locked, inserted, (updated, (deleted, deleted_too))) =
+        tokio::join!(state(&referrer, "COMMIT"), state(&locker, "COMMIT"), state(&alone, &insert), others);
+    cluster.data[stopped].signal(libc::SIGCONT);
+
+    for (own, other, refused) in [(referred, deleted, "23503"), (locked, updated, "55P03")] {
+        assert!(own == "40001" || (own.as_str(), other.as_str()) == ("done", refused), "{own}, {other}");
+    }
+    assert_ne!((inserted.as_str(), deleted_too.as_str()), ("done", "done"));
+    let orphans = format!("SELECT count(*) FROM {child} WHERE p NOT IN (SELECT id FROM parent)");
+    assert_eq!(sql.one(&orphans).await, "0");
+}
