@@ -592,8 +592,15 @@ fn takes_space(command: &Command) -> bool {
         | Command::ChangeAccess { .. }
         | Command::CreateJob(_)
         | Command::AlterJob(_)
-        | Command::OpenWorkspace { .. } | Command::AllocateOids { .. } | Command::SetComment(_) | Command::SetSetting { .. } => true, Command::Workspace { step, .. } => matches!(step, WorkspaceStep::Claim(_) | WorkspaceStep::Prepare { .. }),
-        Command::Batch(commands) => commands.iter().any(takes_space),
+        | Command::AllocateOids { .. }
+        | Command::SetComment(_)
+        | Command::SetSetting { .. } => true,
+        Command::Batch(commands) | Command::Workspace { step: WorkspaceStep::Prepare { commands, .. }, .. } => {
+            commands.iter().any(takes_space)
+        }
+        Command::Workspace { step, .. } => matches!(step, WorkspaceStep::Claim(_)),
+        // DROP TABLE locks its table in a workspace.
+        Command::OpenWorkspace { .. } => false,
         Command::DropTable { .. }
         | Command::StartNode { .. }
         | Command::SetNodeState { .. }

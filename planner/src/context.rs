@@ -30,6 +30,7 @@ use crate::sequences::Sequences;
 use crate::sql::functions::session::clock_us;
 use crate::sql::plan::base_state;
 use crate::supervision::InheritedAccounts;
+use crate::table_locks::TableLocks;
 
 /// Maximum size of texts that functions create. They may use a quarter of the statements' memory, but never more than
 /// this.
@@ -69,6 +70,7 @@ pub struct GatewayContext {
     pub(crate) heavy: Arc<HeavyThreads>,
     pub(crate) plans: Arc<PlanCache>,
     pub(crate) locks: Arc<AdvisoryLocks>,
+    pub(crate) table_locks: Arc<TableLocks>,
     pub(crate) sequences: Arc<Sequences>,
     pub(crate) activity: Arc<Activity>,
     queries: Arc<AtomicU64>,
@@ -124,6 +126,7 @@ impl GatewayContext {
             heavy: Arc::new(heavy),
             plans: Arc::default(),
             locks: Arc::new(AdvisoryLocks::new(peers.clone())),
+            table_locks: Arc::new(TableLocks::new(peers.clone())),
             sequences,
             activity: Arc::new(Activity::new(peers, clock_us())),
             queries: Arc::new(AtomicU64::new(1)),
@@ -159,6 +162,7 @@ impl GatewayContext {
     pub(crate) fn begin(&self, pid: i32) -> Transaction {
         let transaction = self.transactions.begin();
         self.activity.note(pid, |doing| doing.writes = Some(transaction.id()));
+        self.table_locks.note_writes(pid, transaction.id());
         transaction
     }
 

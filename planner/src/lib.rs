@@ -17,6 +17,8 @@ pub mod settings;
 mod peers;
 mod activity;
 mod advisory;
+mod waits;
+mod table_locks;
 mod password;
 mod schedule;
 

@@ -57,6 +57,21 @@ impl Peers {
         Ok(answers.into_iter().flat_map(|answer| answer.locks).collect())
     }
 
+    pub(crate) async fn table_locks(
+        &self,
+        node: &Node,
+        request: wire::ListTableLocksRequest,
+    ) -> Result<Vec<wire::ListedTableLock>, Refusal> {
+        Ok(answer(node, self.client(node).list_table_locks(request)).await?.locks)
+    }
+
+    /// The requests for tables on all access nodes that live.
+    pub(crate) async fn all_table_locks(&self) -> Result<Vec<wire::ListedTableLock>, Refusal> {
+        let ask =
+            |node: Arc<Node>| async move { self.table_locks(&node, wire::ListTableLocksRequest::default()).await };
+        Ok(try_join_all(self.live().into_iter().map(ask)).await?.concat())
+    }
+
     /// The access nodes that do not count as dead.
     pub(crate) fn live(&self) -> Vec<Arc<Node>> {
         let mut nodes = access_nodes(&self.cluster.catalog.current());

@@ -14,6 +14,7 @@ mod constraints;
 mod copy_condition;
 mod rows;
 mod keeper;
+mod table_locks;
 
 mod returning;
 mod sink;
@@ -156,7 +157,8 @@ impl Session {
             settings.describe(ROLE_MEMORY, memory_kib.to_string());
         }
         let (gateway, settings) = (gateway.of_role(&user, memory_kib), Arc::new(Mutex::new(settings)));
-        Ok(Self::with_settings(gateway, user, database, settings))
+        let pid = gateway.table_locks.unlisted_pid();
+        Ok(Self { pid, ..Self::with_settings(gateway, user, database, settings) })
     }
 
     fn with_settings(
@@ -372,6 +374,7 @@ impl Session {
         self.copy = None;
         self.rollback().await;
         self.gateway.locks.end(self.pid, false);
+        self.gateway.table_locks.end(self.pid);
         self.gateway.sequences.end_session(self.pid);
     }
 

@@ -33,6 +33,7 @@ pub mod rows;
 pub mod schema;
 pub mod slot;
 pub mod start;
+pub mod table_lock;
 pub mod time;
 pub mod types;
 pub mod workspace;

@@ -6,6 +6,7 @@
 use crate::command::Command;
 use crate::ids::{ChunkId, Incarnation, NodeId, TableId, TransactionId, Ts};
 use crate::schema::TableSchema;
+use crate::table_lock::TableLock;
 
 /// Start of the name of every private SQL schema. PostgreSQL's tools skip schemas with such names.
 const PRIVATE_PREFIX: &str = "pg_temp_";
@@ -17,6 +18,8 @@ pub struct Workspace {
     pub node: NodeId,
     pub incarnation: Incarnation,
     pub claims: Vec<Claim>,
+    /// The transaction's requests for strong locks, granted or not.
+    pub locks: Vec<TableLock>,
     /// DDL that waits for the decision. The catalog refuses every change that would make this DDL fail.
     pub prepared: Vec<Command>,
     /// The transaction's rows; `None` until the workspace is prepared.
@@ -45,11 +48,15 @@ pub struct Stages {
 pub enum WorkspaceStep {
     /// Sets the stored columns of a table. The claim carries the schema version that it replaces.
     Claim(Claim),
+    /// Queues requests for strong locks. The catalog sets their places.
+    Lock(Vec<TableLock>),
+    /// Removes the requests with these numbers.
+    Unlock(Vec<u64>),
     /// Keeps the DDL for the decision. Without stages there is no decision, and the DDL is applied at once.
     Prepare { commands: Vec<Command>, stages: Option<Stages> },
     /// Applies the prepared DDL. Idempotent.
     Commit(Ts),
-    /// Drops the private schema and releases the claims. Idempotent.
+    /// Drops the private schema and releases the claims and locks. Idempotent.
     Close {
         /// Whether the transaction was aborted, or all participants have logged its commit. A prepared workspace is
         /// not closed otherwise.

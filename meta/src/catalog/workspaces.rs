@@ -6,6 +6,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::{NounKey, Table};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::placement::PlacementCommand::{DiscardCopy, LoseNodes, Propose, Steer};
+use meridian_proto::table_lock::TableLock;
 use meridian_proto::workspace::{Claim, Workspace, WorkspaceStep, workspace_of};
 use meridian_proto::{CatalogVersion, ColumnId, NodeId, Refusal, TableId, Ts};
 
@@ -22,6 +23,7 @@ impl Catalog {
             node,
             incarnation,
             claims: vec![],
+            locks: vec![],
             prepared: vec![],
             stages: None,
             commit: None,
@@ -87,7 +89,7 @@ impl Catalog {
     }
 
     fn step_workspace(&mut self, version: CatalogVersion, oid: u32, step: WorkspaceStep) -> Outcome {
-        let Some(workspace) = self.workspaces.get(&oid).map(|workspace| Workspace::clone(workspace)) else {
+        let Some(mut workspace) = self.workspaces.get(&oid).map(|workspace| Workspace::clone(workspace)) else {
             return match step {
                 WorkspaceStep::Commit(_) | WorkspaceStep::Close { .. } => Ok(Reply::Done),
                 _ => Err(Refusal::Aborted("its access node was taken for dead".to_owned())),
@@ -95,6 +97,15 @@ impl Catalog {
         };
         match (step, workspace.stages.is_some()) {
             (WorkspaceStep::Claim(claim), false) => self.claim(workspace, claim)?,
+            (WorkspaceStep::Lock(locks), false) => {
+                workspace.locks.extend(locks.into_iter().map(|lock| TableLock { place: version, ..lock }));
+                self.put_workspace(workspace);
+            }
+            (WorkspaceStep::Unlock(numbers), false) => {
+                let numbers: std::collections::BTreeSet<u64> = numbers.into_iter().collect();
+                workspace.locks.retain(|lock| !numbers.contains(&lock.number));
+                self.put_workspace(workspace);
+            }
             (WorkspaceStep::Prepare { commands: prepared, stages: None }, false) => {
                 self.commit_workspace(version, Workspace { prepared, ..workspace }, Ts(0))?
             }

@@ -20,7 +20,6 @@ mod roles;
 mod sequence_state;
 mod sequences;
 mod sessions;
-mod waits;
 mod signals;
 mod views;
 

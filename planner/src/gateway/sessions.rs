@@ -9,17 +9,23 @@ use tonic::{Request, Response, Status};
 use crate::activity::Activity;
 use crate::advisory::AdvisoryLocks;
 use crate::context::GatewayContext;
+use crate::table_locks::TableLocks;
 
 type Answered<T> = Result<Response<T>, Status>;
 
 pub struct SessionsService {
     activity: Arc<Activity>,
     locks: Arc<AdvisoryLocks>,
+    table_locks: Arc<TableLocks>,
 }
 
 #[must_use]
 pub fn service(context: &GatewayContext) -> SessionsServer<SessionsService> {
-    SessionsServer::new(SessionsService { activity: Arc::clone(&context.activity), locks: Arc::clone(&context.locks) })
+    SessionsServer::new(SessionsService {
+        activity: Arc::clone(&context.activity),
+        locks: Arc::clone(&context.locks),
+        table_locks: Arc::clone(&context.table_locks),
+    })
 }
 
 #[tonic::async_trait]
@@ -41,5 +47,14 @@ impl Sessions for SessionsService {
         request: Request<wire::ListAdvisoryLocksRequest>,
     ) -> Answered<wire::ListAdvisoryLocksResponse> {
         Ok(Response::new(wire::ListAdvisoryLocksResponse { locks: self.locks.list(request.get_ref().key) }))
+    }
+
+    async fn list_table_locks(
+        &self,
+        request: Request<wire::ListTableLocksRequest>,
+    ) -> Answered<wire::ListTableLocksResponse> {
+        let listed = self.table_locks.list(request.get_ref()).await;
+        let locks = listed.map_err(|refusal| Status::unavailable(refusal.to_string()))?;
+        Ok(Response::new(wire::ListTableLocksResponse { locks }))
     }
 }

@@ -16,6 +16,7 @@ use crate::error::SqlError;
 use crate::exec::catalog::NamedTables;
 use crate::outcome::Outcome;
 use crate::sql::code::statement::CodeStatement;
+use crate::sql::roles::RoleStatement;
 use crate::sql::statement::Statement;
 use crate::stream::cancellable;
 
@@ -63,6 +64,7 @@ impl Session {
             | Statement::Change(_)
             | Statement::CopyFrom(_)
             | Statement::CopyTo(_)
+            | Statement::LockTables(_)
             | Statement::AlterTable(_) => Manner::Repeated,
             Statement::Merge(_)
             | Statement::Steps(_)
@@ -78,6 +80,7 @@ impl Session {
             | Statement::DropObjects(_)
             | Statement::Comment { .. }
             | Statement::DiscardTemporary => Manner::InTransaction,
+            Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => Manner::InTransaction,
             Statement::ComputedCall(call) if call.is_repeated => Manner::InTransaction,
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => Manner::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => Manner::InTransaction,
@@ -155,6 +158,7 @@ impl Session {
                     return Err(SqlError::new("40P01", "deadlock presumed: a concurrent schema change does not end"));
                 }
             }
+            self.wait_for_claimant(&view, table).await?;
             if matches!(wait, LockWait::AtMost(most) if started.elapsed() >= most) {
                 return Err(SqlError::new("55P03", "canceling statement due to lock timeout"));
             }

@@ -130,8 +130,7 @@ impl Session {
     ) -> Result<Ran, SqlError> {
         let started = Instant::now();
         self.check_may_write(change.tag())?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let (moment, catalog) = self.moment_to_write(&change.target.name, cancel).await?;
         let asked = self.check_change(change, &catalog, parameters, cancel)?;
         self.begin_write(&catalog, &asked.table, Write::Change(change)).await?;
         let (mut found, mut way) = Box::pin(self.plan_change(&asked)).await?;

@@ -4,6 +4,7 @@
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
+use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
 
@@ -16,7 +17,7 @@ use super::workspace::path;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
-use crate::sql::constraints::ConstraintSpec;
+use crate::sql::constraints::{ConstraintSpec, SpecKind};
 use crate::sql::statement::{Name, ObjectChange};
 use crate::sql::table_change::{NewType, TableAction, TableChange};
 
@@ -37,6 +38,8 @@ impl Session {
         };
         catalog.check_table_owner(&before)?;
         catalog.check_materialization_kept(&before, &change.actions)?;
+        let mode = change.actions.iter().map(lock_mode).max().unwrap_or(LockMode::AccessExclusive);
+        self.lock_definition(&before, mode, &catalog, cancel).await?;
         self.lock_table(before.id, None, cancel).await?;
         let mut actions: Vec<&TableAction> = change.actions.iter().collect();
         actions.sort_by_key(|action| pass(action));
@@ -163,6 +166,16 @@ impl Session {
         table.constraints.push(constraint.clone());
         self.keep_table(table.clone())?;
         Box::pin(self.prove(&table, &constraint, cancel)).await
+    }
+}
+
+fn lock_mode(action: &TableAction) -> LockMode {
+    match action {
+        TableAction::AddIndex { .. } => LockMode::ShareRowExclusive,
+        TableAction::AddConstraint(spec) if matches!(spec.kind, SpecKind::Foreign { .. }) => {
+            LockMode::ShareRowExclusive
+        }
+        _ => LockMode::AccessExclusive,
     }
 }
 

@@ -30,8 +30,7 @@ impl Session {
     pub(super) async fn copy_from(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
         self.check_may_write("COPY FROM")?;
         let options = self.copy_options(&copy.options)?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let (moment, catalog) = self.moment_to_write(&copy.table, cancel).await?;
         let table = catalog.target_of_rows(&copy.table)?;
         self.check_unclaimed(&moment.view)?;
         catalog.check_table(&table, Privileges::INSERT)?;

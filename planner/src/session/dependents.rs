@@ -10,6 +10,7 @@ use meridian_proto::constraint::Constraint;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
+use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -31,6 +32,7 @@ impl Session {
         cascade: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        self.lock_for_drop(tables, cancel).await?;
         for table in tables {
             let (catalog, what) = (self.describing_catalog(false).await?, format!("table {}", table.name));
             if let Some(aggregate) = catalog.aggregate_in(table.id) {
@@ -47,6 +49,7 @@ impl Session {
                     )?;
                 }
                 if other.id != table.id {
+                    self.lock_definition(&other, LockMode::AccessExclusive, &catalog, cancel).await?;
                     self.forget_constraint(other.id, &constraint.name).await?;
                 }
             }
@@ -88,7 +91,11 @@ impl Session {
                 self.remove_routines_of_type((&object.namespace, &object.name), &what, cascade, cancel).await?;
                 match object.kind {
                     ObjectKind::Routine(_) => self.detach_routine(object, &what, cascade, cancel).await?,
-                    ObjectKind::Trigger(_) => {}
+                    ObjectKind::Trigger(ref trigger) => {
+                        if let Some(table) = catalog.table(trigger.table) {
+                            self.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
+                        }
+                    }
                     ObjectKind::View(_) => {
                         let mut views = views_of(&catalog, &object.namespace, &object.name);
                         views.retain(|view| !objects.contains(view));

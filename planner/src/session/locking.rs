@@ -41,7 +41,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("SELECT FOR UPDATE")?;
-        let moment = self.moment(cancel).await?;
+        let moment = self.moment_to_lock_rows(query, cancel).await?;
         let catalog = self.statement_catalog(&moment);
         let mut locked = Vec::new();
         for target in &query.targets {

@@ -37,7 +37,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("MERGE")?;
-        let moment = self.moment(cancel).await?;
+        let (moment, _) = self.moment_to_write(&merge.table, cancel).await?;
         let mut count = self.merge_matched(merge, &moment, parameters, cancel).await?;
         for (insert, defaults) in &merge.unmatched {
             let InsertSource::Query(query) = &insert.source else { continue };

@@ -30,6 +30,7 @@ impl Session {
     ) -> Result<u32, SqlError> {
         self.notice("NOTICE", "00000", "migrating data to chunks");
         // R17: the claim keeps out rows that the copy would miss.
+        self.lock_for_drop(&[Arc::new(old.clone())], cancel).await?;
         self.lock_table(old.id, None, cancel).await?;
         self.store_columns(old.id, cancel).await?;
         let (mut old, catalog) = self.definition(old.id).await?;

@@ -8,6 +8,7 @@ use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::object::{Object, ObjectKind, Sequence, View};
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
+use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
@@ -161,7 +162,6 @@ impl Session {
             }
         }
         tables.iter().try_for_each(|table| catalog.check_table_owner(table))?;
-        self.check_unclaimed(&catalog.view)?;
         self.remove_tables(&tables, cascade, cancel).await?;
         for (table, chunk) in chunks {
             catalog.drop_chunks(&table, &[chunk]).await?;
@@ -182,6 +182,7 @@ impl Session {
             if let Some((table, place)) = find_index(&catalog, name).filter(|_| drop.kind == Dropped::Index) {
                 catalog.check_table_owner(&table)?;
                 check_plain_index(&table, &table.constraints[place])?;
+                self.lock_definition(&table, LockMode::AccessExclusive, &catalog, cancel).await?;
                 self.lock_table(table.id, None, cancel).await?;
                 self.remove_constraint(table.id, &name.name, drop.cascade).await?;
             } else if let Some(object) = owned_object(&catalog, drop.kind, name)? {

@@ -209,6 +209,9 @@ impl Session {
             RoleStatement::DropOwned { roles } => {
                 let roles = self.roles_of(roles, &catalog)?;
                 let commands = drop_owned(&roles, &catalog)?;
+                let mut tables = catalog.tables();
+                tables.retain(|table| roles.contains(&catalog.view.access(table.id.0).owner));
+                self.lock_for_drop(&tables, cancel).await?;
                 self.propose_or_keep(commands, &catalog, cancel).await?;
             }
         }

@@ -2,7 +2,6 @@
 //! the rows that they received since the savepoint.
 
 use meridian_proto::{CommandId, Refusal};
-use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::keeper::Modes;
@@ -11,7 +10,7 @@ use crate::error::SqlError;
 use crate::exec::catalog::Overlay;
 use crate::outcome::Outcome;
 use crate::settings::Settings;
-use crate::sql::statement::Name;
+use crate::table_locks::next_number;
 
 pub(super) struct Savepoint {
     name: String,
@@ -30,6 +29,8 @@ pub(super) struct Mark {
     had_writes: bool,
     /// Number of the next statement.
     command: u32,
+    /// Number below those of all later table locks.
+    table_locks: u64,
 }
 
 fn outside(what: &str) -> SqlError {
@@ -47,26 +48,6 @@ impl Session {
         let savepoint = Savepoint { name: name.to_owned(), mark: open.mark(), settings, cursors };
         open.savepoints.push(savepoint);
         Ok(Outcome::Done { tag: "SAVEPOINT".to_owned() })
-    }
-
-    /// LOCK TABLE IN ACCESS SHARE MODE guarantees that the tables are not dropped. In a transaction that keeps its
-    /// snapshot this is so without a lock.
-    pub(super) async fn lock_tables(
-        &mut self,
-        names: &[Name],
-        cancel: &CancellationToken,
-    ) -> Result<Outcome, SqlError> {
-        self.block("LOCK TABLE")?;
-        if !self.keeps_snapshot() {
-            return Err(SqlError::unsupported("LOCK TABLE is not supported in READ COMMITTED transactions")
-                .with_hint("Use REPEATABLE READ."));
-        }
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
-        match names.iter().find(|name| catalog.resolve(name).is_none()) {
-            Some(missing) => Err(missing.not_found()),
-            None => Ok(Outcome::Done { tag: "LOCK TABLE".to_owned() }),
-        }
     }
 
     /// Removes the savepoint and all later ones. The changes since then are kept.
@@ -110,7 +91,20 @@ impl Session {
             writes.undo(CommandId(mark.command)).await?;
         }
         open.hide_chunks_again();
-        Box::pin(self.restore_stored_columns()).await
+        Box::pin(self.restore_stored_columns()).await?;
+        self.unlock_tables_since(mark.table_locks).await
+    }
+
+    /// Releases the table locks since a failed transaction's last savepoint. Without one, all its locks end.
+    pub(super) async fn unlock_after_error(&mut self) {
+        match self.transaction.as_ref().and_then(|open| open.savepoints.last()).map(|last| last.mark.table_locks) {
+            // ROLLBACK TO tries again.
+            Some(mark) => drop(self.unlock_tables_since(mark).await),
+            None => {
+                self.gateway.table_locks.end(self.pid);
+                self.gateway.locks.end(self.pid, true);
+            }
+        }
     }
 }
 
@@ -123,6 +117,7 @@ impl Open {
             constraints: self.deferral.modes.clone(),
             had_writes: self.writes.is_some(),
             command: self.command,
+            table_locks: next_number(),
         }
     }
 

@@ -74,7 +74,7 @@ impl Session {
             Statement::CloseCursor { name } => self.cursors.close(name.as_deref()),
             Statement::Nothing { tag } => Ok(Outcome::Done { tag: (*tag).to_owned() }),
             Statement::SetConstraints { names, defers } => Box::pin(self.set_constraints(names, *defers, cancel)).await,
-            Statement::LockTables { names } => self.lock_tables(names, cancel).await,
+            Statement::LockTables(lock) => Box::pin(self.lock_tables(lock, cancel)).await,
             Statement::CreateExtension { name } => self.create_extension(name),
             Statement::ImportSnapshot { id } => Box::pin(self.import_snapshot(id)).await,
             Statement::SetTransaction { modes, session } => {

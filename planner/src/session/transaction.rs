@@ -140,6 +140,7 @@ impl Session {
             Some(_) => self.rollback().await,
             None => {}
         }
+        self.unlock_after_error().await;
     }
 
     pub(super) fn check_not_failed(&self, statement: &Statement) -> Result<(), SqlError> {
@@ -254,6 +255,7 @@ impl Session {
         }
         let Some(open) = self.transaction.take() else { return Ok(()) };
         let committed = self.commit_open(open).await;
+        self.gateway.table_locks.end(self.pid);
         self.note_snapshot();
         self.cursors.end(committed.is_ok());
         self.settings().end(committed.is_ok());
@@ -309,6 +311,7 @@ impl Session {
         self.cursors.end(false);
         let Some(mut open) = self.transaction.take() else { return };
         open.discard(&self.gateway).await;
+        self.gateway.table_locks.end(self.pid);
         self.note_snapshot();
         self.settings().end(false);
     }

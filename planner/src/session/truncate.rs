@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{ObjectKind, Sequence};
 use meridian_proto::role::Privileges;
+use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -31,6 +32,7 @@ impl Session {
         let tables = self.with_referring(names, cascade, &catalog)?;
         for table in &tables {
             catalog.check_table(table, Privileges::TRUNCATE)?;
+            self.lock_definition(table, LockMode::AccessExclusive, &catalog, cancel).await?;
             self.begin_write(&catalog, table, Write::Truncate).await?;
             self.lock_table(table.id, None, cancel).await?;
             if self.keeps_snapshot() {

@@ -106,6 +106,7 @@ impl Session {
         unchanged_since: Option<Ts>,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
+        self.keep_writers_out(table, cancel).await?;
         let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
         let view = gateway.cluster.catalog.current();
         self.check_unclaimed(&view)?;
@@ -122,6 +123,7 @@ impl Session {
     /// Makes data nodes store a table in the transaction's definition. An existing table is claimed for that: others
     /// wait for the end of the transaction, and its statements see every row that will ever be committed before (R17).
     pub(super) async fn store_columns(&mut self, id: TableId, cancel: &CancellationToken) -> Result<(), SqlError> {
+        self.keep_writers_out(id, cancel).await?;
         let mut view = self.gateway.cluster.catalog.current();
         let dropped = || Refusal::Conflict(format!("table {id} was dropped"));
         let stored = view.stored_table(id).ok_or_else(dropped)?;

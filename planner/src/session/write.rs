@@ -83,8 +83,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Sink, SqlError> {
         self.check_may_write("INSERT")?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let (moment, catalog) = self.moment_to_write(&insert.table, cancel).await?;
         let table = catalog.target_of_rows(&insert.table)?;
         self.check_unclaimed(&moment.view)?;
         catalog.check_table(&table, privileges(insert))?;

@@ -1,8 +1,9 @@
-//! Statements about savepoints, and statements that have no effect here but are accepted, because clients send them.
+//! Statements about savepoints and locks, and statements without effect that are accepted because clients send them.
 
 use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_proto::table_lock::LockMode;
 
-use super::statement::{Name, Statement};
+use super::statement::{LockTables, Name, Statement};
 use super::tokens::Cursor;
 use crate::error::SqlError;
 
@@ -73,15 +74,14 @@ pub(super) fn lock(cursor: &mut Cursor) -> Result<Statement, SqlError> {
             break;
         }
     }
-    let is_shared = cursor.eat_words(&["in", "access", "share", "mode"]);
-    if !is_shared {
-        return Err(SqlError::unsupported("LOCK TABLE is not supported").with_hint(
-            "Only IN ACCESS SHARE MODE is. Statements are atomic, and read one snapshot each, without locks.",
-        ));
+    let mut mode = LockMode::AccessExclusive;
+    if cursor.eat_word("in") {
+        let named = LockMode::ALL.into_iter().find(|mode| cursor.eat_words(&[mode.words(), &["mode"]].concat()));
+        mode = named.ok_or_else(|| cursor.error())?;
     }
-    let _ = cursor.eat_word("nowait");
+    let waits = !cursor.eat_word("nowait");
     cursor.expect_end()?;
-    Ok(Statement::LockTables { names })
+    Ok(Statement::LockTables(LockTables { names, mode, waits }))
 }
 
 /// `CREATE EXTENSION [IF NOT EXISTS] name [WITH] [SCHEMA s] [VERSION v] [CASCADE]`

@@ -9,6 +9,7 @@ use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::constraint::Generated;
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
+use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ColumnId, SqlType};
 
 use super::change::Change;
@@ -136,10 +137,7 @@ pub enum Statement {
         names: Vec<Name>,
         defers: bool,
     },
-    /// LOCK TABLE ... IN ACCESS SHARE MODE
-    LockTables {
-        names: Vec<Name>,
-    },
+    LockTables(LockTables),
     CreateExtension {
         name: String,
     },
@@ -173,6 +171,14 @@ pub enum Statement {
     },
     /// A statement that was parsed, but fails with this error when it is executed.
     Refused(SqlError),
+}
+
+#[derive(Clone, Debug)]
+pub struct LockTables {
+    pub names: Vec<Name>,
+    pub mode: LockMode,
+    /// False for NOWAIT.
+    pub waits: bool,
 }
 
 /// A query as text, with its syntax tree. The text is parsed only when the tree is needed. A query with a cached plan

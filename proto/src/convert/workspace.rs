@@ -1,7 +1,8 @@
 //! Workspaces and their steps.
 
 use super::{ConvertError, convert_all, into_all, required};
-use crate::ids::{ChunkId, Incarnation, NodeId, TableId, Ts};
+use crate::ids::{CatalogVersion, ChunkId, Incarnation, NodeId, TableId, Ts};
+use crate::table_lock::{LockMode, TableLock};
 use crate::wire;
 use crate::wire::workspace_step::Step;
 use crate::workspace::{Claim, Stages, Workspace, WorkspaceStep};
@@ -13,6 +14,7 @@ impl From<Workspace> for wire::Workspace {
             node: workspace.node.0,
             incarnation: workspace.incarnation.0,
             claims: into_all(workspace.claims),
+            locks: into_all(workspace.locks),
             prepared: into_all(workspace.prepared),
             stages: workspace.stages.map(Into::into),
             commit: workspace.commit.map(|commit| commit.0),
@@ -29,6 +31,7 @@ impl TryFrom<wire::Workspace> for Workspace {
             node: NodeId(wire.node),
             incarnation: Incarnation(wire.incarnation),
             claims: convert_all(wire.claims)?,
+            locks: convert_all(wire.locks)?,
             prepared: convert_all(wire.prepared)?,
             stages: wire.stages.map(TryInto::try_into).transpose()?,
             commit: wire.commit.map(Ts),
@@ -47,6 +50,22 @@ impl TryFrom<wire::Claim> for Claim {
 
     fn try_from(wire: wire::Claim) -> Result<Self, ConvertError> {
         Ok(Self { table: TableId(wire.table), schema: required(wire.schema, "columns of a claim")?.try_into()? })
+    }
+}
+
+impl From<TableLock> for wire::TableLock {
+    fn from(lock: TableLock) -> Self {
+        Self { table: lock.table.0, mode: lock.mode as u32, pid: lock.pid, number: lock.number, place: lock.place.0 }
+    }
+}
+
+impl TryFrom<wire::TableLock> for TableLock {
+    type Error = ConvertError;
+
+    fn try_from(wire: wire::TableLock) -> Result<Self, ConvertError> {
+        let mode = required(LockMode::ALL.get(wire.mode as usize).copied(), "mode of a lock")?;
+        let place = CatalogVersion(wire.place);
+        Ok(Self { table: TableId(wire.table), mode, pid: wire.pid, number: wire.number, place })
     }
 }
 
@@ -77,6 +96,8 @@ impl From<WorkspaceStep> for Step {
             WorkspaceStep::Prepare { commands, stages } => {
                 Self::Prepare(wire::PrepareWorkspace { commands: into_all(commands), stages: stages.map(Into::into) })
             }
+            WorkspaceStep::Lock(locks) => Self::Lock(wire::LockTables { locks: into_all(locks) }),
+            WorkspaceStep::Unlock(numbers) => Self::Unlock(wire::UnlockTables { numbers }),
             WorkspaceStep::Commit(commit) => Self::Commit(commit.0),
             WorkspaceStep::Close { is_resolved } => Self::Close(is_resolved),
         }
@@ -93,6 +114,8 @@ impl TryFrom<Step> for WorkspaceStep {
                 commands: convert_all(prepare.commands)?,
                 stages: prepare.stages.map(TryInto::try_into).transpose()?,
             },
+            Step::Lock(lock) => Self::Lock(convert_all(lock.locks)?),
+            Step::Unlock(unlock) => Self::Unlock(unlock.numbers),
             Step::Commit(commit) => Self::Commit(Ts(commit)),
             Step::Close(is_resolved) => Self::Close { is_resolved },
         })

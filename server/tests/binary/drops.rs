@@ -3,14 +3,14 @@
 use crate::common::{Cluster, Node};
 
 #[tokio::test]
-async fn a_table_outlives_another_one_that_shared_its_transaction() {
+async fn a_table_outlives_a_chunk_that_shared_its_transaction() {
     let node = Node::start();
     let (sql, other) = (node.connect().await, node.connect().await);
     sql.run("CREATE TABLE b (v int)").await;
+    sql.run("CREATE TABLE a (v int NOT NULL); SELECT create_hypertable('a', 'v', chunk_time_interval => 1)").await;
     for (end, sqlstate) in [("ROLLBACK", None), ("COMMIT", Some("40001"))] {
-        sql.run("CREATE TABLE a (v int)").await;
         sql.run("BEGIN; INSERT INTO a VALUES (1); INSERT INTO b VALUES (1)").await;
-        other.run("DROP TABLE a").await;
+        other.run("SELECT drop_chunks('a', 9)").await;
         assert_eq!(other.one("SELECT count(*) FROM b").await, "0");
         match sqlstate {
             Some(sqlstate) => assert_eq!(sql.fail(end).await.0, sqlstate),

@@ -67,6 +67,7 @@ mod snapshots;
 mod start;
 mod subqueries;
 mod system_catalogs;
+mod table_locks;
 mod time_modifiers;
 mod time_zones;
 mod transactions;

@@ -3,7 +3,8 @@
 use arrow::array::RecordBatch;
 use datafusion::common::Result;
 use meridian_proto::role::{DATABASE_OID, MONITOR};
-use meridian_proto::wire::{AdvisoryLock, AdvisoryState, SessionActivity};
+use meridian_proto::table_lock::TableLock;
+use meridian_proto::wire::{AdvisoryLock, AdvisoryState, ListedTableLock, SessionActivity};
 
 use super::definitions::Definition;
 use super::values::{Named, Value, batch};
@@ -24,7 +25,8 @@ async fn rows(catalog: &StatementCatalog, view: &str) -> Result<Vec<Named>, SqlE
         // A lock that a session has taken twice is listed once.
         let mut seen = std::collections::HashSet::new();
         locks.retain(|lock| seen.insert((lock.pid, lock.key, lock.is_shared)));
-        return Ok(locks.iter().map(lock_row).collect());
+        let tables = peers.all_table_locks().await?;
+        return Ok(locks.iter().map(lock_row).chain(tables.iter().filter_map(table_lock_row)).collect());
     }
     let sessions = peers.sessions().await?.into_iter();
     Ok(match view {
@@ -97,4 +99,19 @@ fn lock_row(lock: &AdvisoryLock) -> Named {
         ("fastpath", false.into()),
         ("waitstart", (!is_granted).then_some(Value::Time(lock.asked_us)).into()),
     ]
+}
+
+fn table_lock_row(listed: &ListedTableLock) -> Option<Named> {
+    let lock = TableLock::try_from(listed.lock?).ok()?;
+    let mode: String = lock.mode.words().iter().map(|word| word[..1].to_uppercase() + &word[1..]).collect();
+    Some(vec![
+        ("locktype", "relation".into()),
+        ("database", DATABASE_OID.into()),
+        ("relation", lock.table.0.into()),
+        ("pid", lock.pid.into()),
+        ("mode", (mode + "Lock").into()),
+        ("granted", listed.is_granted.into()),
+        ("fastpath", (!lock.mode.is_strong()).into()),
+        ("waitstart", (!listed.is_granted).then_some(Value::Time(listed.asked_us)).into()),
+    ])
 }

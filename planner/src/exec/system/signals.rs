@@ -12,13 +12,13 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 use meridian_proto::role::SIGNAL_BACKEND;
 use meridian_proto::wire::SignalSessionRequest;
 
-use super::waits::blockers;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::{Notice, Notices};
 use crate::peers::Peers;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
+use crate::waits::blockers;
 
 const CANCEL: &str = "pg_cancel_backend";
 const TERMINATE: &str = "pg_terminate_backend";

@@ -8,6 +8,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, Trigger, TriggerEvent};
 use meridian_proto::role::Privileges;
+use meridian_proto::table_lock::LockMode;
 
 use super::frame::{Frame, Variable};
 use crate::error::SqlError;
@@ -45,16 +46,12 @@ impl Session {
         trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
         trigger.condition.iter_mut().for_each(|text| catalog.qualify_calls(text, &self.planning(catalog)));
         self.check_condition(&trigger, &table, catalog).await?;
-        self.wait_for_writers(&table).await?;
+        self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.code.cancel()).await?;
         match find(catalog, &table, &trigger.name) {
             Some(oid) if create.replaces => self.keep(Command::AlterObject(stored(oid, trigger, &table))),
             Some(_) => Err(exists(&trigger.name, &table)),
             None => self.keep_new_object(stored(0, trigger, &table), catalog).await.map(drop),
         }
-    }
-
-    async fn wait_for_writers(&mut self, table: &Table) -> Result<(), SqlError> {
-        self.lock_table(table.id, None, &self.code.cancel()).await
     }
 
     async fn check_condition(
@@ -98,8 +95,13 @@ impl Session {
             let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
             return self.skip_if(if_exists, SqlError::new("42704", message));
         }
-        if matches!(change, TriggerChange::Enable(true)) {
-            self.wait_for_writers(&table).await?;
+        let mode = match change {
+            TriggerChange::Comment(_) => None,
+            TriggerChange::Enable(_) => Some(LockMode::ShareRowExclusive),
+            TriggerChange::Drop { .. } | TriggerChange::Rename(_) => Some(LockMode::AccessExclusive),
+        };
+        if let Some(mode) = mode {
+            self.lock_definition(&table, mode, catalog, &self.code.cancel()).await?;
         }
         for (object, trigger) in
             catalog.triggers().filter(|(_, of)| of.table == table.id && name.is_none_or(|name| name == of.name))

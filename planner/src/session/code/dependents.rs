@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use meridian_proto::catalog::Table;
-use meridian_proto::command::Command;
 use meridian_proto::constraint::{ConstraintKind, GeneratedKind};
 use meridian_proto::object::{Object, ObjectKind};
 use tokio_util::sync::CancellationToken;
@@ -45,7 +44,7 @@ impl Session {
         let (catalog, name) = (self.current_catalog(), definition_of(object)?.name);
         for (stored, trigger) in catalog.triggers().filter(|(_, trigger)| trigger.function == object.oid) {
             self.cascade_to(cascade, what, &format!("trigger {}", trigger.name))?;
-            self.keep(Command::DropObject { oid: stored.oid })?;
+            self.remove_objects(std::slice::from_ref(stored), true, cancel).await?;
         }
         if catalog.routines(&name).len() > 1 {
             return Ok(());

@@ -207,6 +207,9 @@ impl Session {
         &mut self,
         mut result: Result<T, SqlError>,
     ) -> Result<T, SqlError> {
+        if self.transaction.is_none() {
+            self.gateway.table_locks.end(self.pid);
+        }
         if !self.code.running.has_run_code {
             return result;
         }

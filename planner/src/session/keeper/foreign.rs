@@ -234,6 +234,7 @@ impl Keeper {
             return Ok(values);
         }
         let mut missing: Hashes = reference.hashes(&values)?.into_iter().flatten().collect();
+        self.lock_related(table, false).await?;
         self.lock_referred(table, &missing).await?;
         let now = self.now().await?;
         let mut batches = self.search(&now, table, &reference.referred, &values, true)?;
@@ -333,8 +334,9 @@ impl Keeper {
             return Ok(None);
         }
         let keys = reference.select(&reference.keys(gone), |hash| lost.contains_key(&hash))?;
-        let now = self.now().await?;
         let refuses = matches!(action, ReferenceAction::NoAction | ReferenceAction::Restrict);
+        self.lock_related(other, !refuses).await?;
+        let now = self.now().await?;
         let pointing = self.pointing(&now, other, reference, &keys, refuses).await?;
         if pointing.num_rows() == 0 {
             return Ok(None);
