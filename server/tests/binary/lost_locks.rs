@@ -58,7 +58,9 @@ async fn locks_outlast_their_primary_until_the_decision() {
     cluster.data[stopped].signal(libc::SIGSTOP);
     let insert = format!("INSERT INTO {child} VALUES (3)");
     let others = async {
-        sql.wait_for("SELECT count(*) FROM pg_stat_activity WHERE state = 'active'", &["4"]).await;
+        // A commit that has only just begun notices the loss by itself.
+        let stuck = "state = 'active' AND query_start < now() - INTERVAL '1 second' AND pid <> pg_backend_pid()";
+        sql.wait_for(&format!("SELECT count(*) FROM pg_stat_activity WHERE {stuck}"), &["3"]).await;
         cluster.data[restarted].restart();
         assert_eq!(sql.one("SELECT count(*) FROM parent").await, "3", "a query waits for no decision");
         let updated = state(&sql, "SET LOCAL lock_timeout = 100; UPDATE parent SET v = 1 WHERE id = 2").await;
