@@ -1,4 +1,4 @@
-//! Locks on whole tables, with PostgreSQL's modes and conflicts (R21).
+//! Locks on whole tables, with PostgreSQL's modes and conflicts (R32).
 
 use crate::ids::{CatalogVersion, TableId};
 

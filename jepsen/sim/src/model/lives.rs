@@ -265,7 +265,10 @@ impl<'a> Life<'a> {
     /// Replaces the last column now and then, once the writers that are under way have finished (R18).
     async fn alter(&self) -> Result<(), String> {
         let world = self.world;
-        while world.forces_purges {
+        if !world.forces_purges {
+            return pending().await;
+        }
+        loop {
             executor::sleep(Duration::from_millis(world.random(20_000))).await;
             world.is_claimed.set(true);
             while !world.open.borrow().is_empty() {
@@ -276,7 +279,6 @@ impl<'a> Life<'a> {
             world.is_claimed.set(false);
             world.count(Activity::DroppedColumn);
         }
-        pending().await
     }
 
     fn primary(&self) -> &Replica {

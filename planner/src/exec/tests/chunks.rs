@@ -21,7 +21,7 @@ pub(super) fn compressing() -> Bench {
 }
 
 pub(super) fn notices(bench: &Bench) -> Vec<String> {
-    bench.environment.notices.lock().unwrap().drain(..).map(|notice| notice.message).collect()
+    bench.environment.notices.lock().unwrap().take().into_iter().map(|notice| notice.message).collect()
 }
 
 #[track_caller]
