@@ -2,7 +2,7 @@
 //! WHERE.
 
 use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
-use datafusion::common::{JoinType, Result};
+use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projection};
 
@@ -62,6 +62,9 @@ pub(super) fn is_plain(plan: &LogicalPlan, conditions: Conditions) -> Result<boo
     if outer_columns(plan)?.is_empty() {
         return Ok(true);
     }
+    if confuses_columns(plan)? {
+        return Ok(false);
+    }
     match plan {
         LogicalPlan::Filter(filter) => {
             let mut terms = split_conjunction(&filter.predicate).into_iter();
@@ -93,6 +96,23 @@ fn hides_columns(projection: &Projection) -> bool {
         Expr::Column(_) => false,
         expr => projection.input.schema().has_column_with_unqualified_name(&expr.schema_name().to_string()),
     })
+}
+
+/// Whether a column of a correlated condition has the name of another such column, or of another output column.
+/// DataFusion puts all of them under one table name, and then compares `a.id` in place of `b.id`.
+fn confuses_columns(plan: &LogicalPlan) -> Result<bool> {
+    let mut compared: Vec<&Column> = Vec::new();
+    plan.apply(|node| {
+        if let LogicalPlan::Filter(filter) = node {
+            let correlated = split_conjunction(&filter.predicate).into_iter().filter(|term| term.contains_outer());
+            compared.extend(correlated.flat_map(Expr::column_refs));
+        }
+        Ok(TreeNodeRecursion::Continue)
+    })?;
+    let selected = if let LogicalPlan::Projection(projection) = plan { projection.expr.as_slice() } else { &[] };
+    let mut others = compared.iter().copied().chain(selected.iter().filter_map(Expr::try_as_col));
+    let is_confused = |other: &Column| compared.iter().any(|column| column.name == other.name && *column != other);
+    Ok(others.any(is_confused))
 }
 
 /// Whether a plan is a single row of aggregates over a plain subquery.

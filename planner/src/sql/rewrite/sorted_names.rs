@@ -66,7 +66,11 @@ fn rename(query: &mut Query) -> bool {
         // The visitor never breaks off.
         let _ = sort.expr.walk(&mut names);
     }
-    let renamed = rename_columns(select, &names.found);
+    // DISTINCT ON may name the output columns, too.
+    if matches!(select.distinct, Some(Distinct::On(_))) {
+        names.qualified.clear();
+    }
+    let renamed = rename_columns(select, &names);
     for sort in sorts {
         if let Expr::Identifier(name) = &mut sort.expr
             && renamed.contains(&identifier(name))
@@ -93,13 +97,14 @@ fn name_selected(sorted: &mut Expr, projection: &[SelectItem]) {
 
 /// Renames output columns that have one of `names` but other values. Returns the original names of those that it
 /// renamed.
-fn rename_columns(select: &mut Select, names: &[String]) -> Vec<String> {
+fn rename_columns(select: &mut Select, names: &Names) -> Vec<String> {
     let mut renamed = Vec::new();
     for item in &mut select.projection {
         let SelectItem::ExprWithAlias { expr, alias } = item else { continue };
         let name = identifier(alias);
         let is_itself = matches!(expr, Expr::Identifier(column) if identifier(column) == name);
-        if names.contains(&name) && !is_itself {
+        let is_column = is_itself || qualified_name(expr).is_some_and(|column| column == name);
+        if names.found.contains(&name) && !is_itself || names.qualified.contains(&name) && !is_column {
             *alias = hidden(&name);
             renamed.push(name);
         }
@@ -107,14 +112,21 @@ fn rename_columns(select: &mut Select, names: &[String]) -> Vec<String> {
     renamed
 }
 
+/// The column's name in `table.column`.
+fn qualified_name(expr: &Expr) -> Option<String> {
+    if let Expr::CompoundIdentifier(parts) = expr { parts.last().map(identifier) } else { None }
+}
+
 fn hidden(name: &str) -> Ident {
     Ident::with_quote('"', format!("{name}{HIDDEN}sorted"))
 }
 
-/// Collects the unqualified names in an expression, without those in subqueries.
+/// Collects the names of columns in an expression, without those in subqueries.
 #[derive(Default)]
 struct Names {
     found: Vec<String>,
+    /// Columns that are named with their table. DataFusion cannot sort by one beside an output column of its name.
+    qualified: Vec<String>,
     depth: usize,
 }
 
@@ -137,6 +149,7 @@ impl Visitor for Names {
         {
             self.found.push(identifier(name));
         }
+        self.qualified.extend(qualified_name(expr).filter(|_| self.depth == 0));
         ControlFlow::Continue(())
     }
 }

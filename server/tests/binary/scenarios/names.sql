@@ -115,3 +115,32 @@ DELETE FROM m WHERE id IN (SELECT id FROM devices JOIN retired USING (id));
 DO $$ BEGIN DELETE FROM m WHERE EXISTS (SELECT FROM devices NATURAL JOIN racks WHERE id = time); END $$;
 DELETE FROM m WHERE id NOT IN (SELECT id FROM racks LEFT JOIN retired USING (id));
 SELECT * FROM m;
+
+-- Two columns of one name in the correlated conditions of a subquery.
+CREATE TABLE l (id int, x int);
+CREATE TABLE r (id int, x int);
+CREATE TABLE w (k int);
+INSERT INTO l VALUES (1, 3), (2, 2), (3, 1), (NULL, 4);
+INSERT INTO r VALUES (3, 5), (4, 4), (5, 3);
+INSERT INTO w SELECT generate_series(1, 6);
+SELECT k FROM w WHERE EXISTS (SELECT 1 FROM l FULL JOIN r USING (id) WHERE id = k) ORDER BY k;
+SELECT k FROM w WHERE EXISTS (SELECT 1 FROM l RIGHT JOIN r ON l.id = r.id WHERE coalesce(l.id, r.id) = k) ORDER BY k;
+SELECT k FROM w WHERE EXISTS (SELECT 1 FROM l FULL JOIN r ON l.id = r.id WHERE l.id = k OR r.id = k) ORDER BY k;
+SELECT k FROM w WHERE EXISTS (SELECT 1 FROM l, r WHERE l.id = k AND r.id = k + 2) ORDER BY k;
+SELECT k FROM w WHERE EXISTS (SELECT l.id FROM l, r WHERE r.id = k) ORDER BY k;
+SELECT k FROM w WHERE EXISTS (SELECT * FROM l, r WHERE r.id = k) ORDER BY k;
+SELECT k FROM w WHERE k - 2 IN (SELECT l.x FROM l, r WHERE r.x = k) ORDER BY k;
+SELECT k FROM w WHERE k NOT IN (SELECT l.x FROM l JOIN r ON l.id < r.id WHERE r.x > k + 2) ORDER BY k;
+SELECT k, (SELECT count(*) FROM l FULL JOIN r USING (id) WHERE id = k) FROM w ORDER BY k;
+SELECT k, (SELECT sum(l.x) FROM l, r WHERE l.id = k AND r.id = k + 2) FROM w ORDER BY k;
+SELECT k, s.* FROM w, LATERAL (SELECT l.x, r.x AS y FROM l FULL JOIN r USING (id) WHERE id = k) s ORDER BY k;
+DELETE FROM w WHERE NOT EXISTS (SELECT 1 FROM l NATURAL FULL JOIN r WHERE id = k) RETURNING k;
+
+-- A name within a sort expression is a column of FROM, also beside an output column of that name.
+SELECT id::text FROM l FULL JOIN r USING (id) ORDER BY id::int DESC;
+SELECT -id AS id FROM l LEFT JOIN r USING (id) ORDER BY id + 0;
+SELECT coalesce(id, 0) AS id FROM l LEFT JOIN r USING (id) ORDER BY id IS NULL, id;
+SELECT -id AS id, count(*) FROM l LEFT JOIN r USING (id) GROUP BY id ORDER BY id + 0;
+SELECT -l.id AS id FROM l ORDER BY l.id;
+SELECT sum(l.x) AS x FROM l GROUP BY id ORDER BY sum(l.x);
+SELECT id FROM (SELECT -id AS id FROM l LEFT JOIN r USING (id) ORDER BY id + 0 LIMIT 1) s;
