@@ -9,12 +9,14 @@ use std::task::{Poll, ready};
 
 use arrow::array::{Array, ArrayData, ArrayRef, RecordBatch};
 use arrow::compute::{concat, concat_batches};
-use arrow::datatypes::SchemaRef;
+use arrow::datatypes::{DataType, SchemaRef};
 use datafusion::common::Result;
 use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::utils::evaluate_partition_ranges;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
+use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
+use datafusion::physical_expr::window::{PlainAggregateWindowExpr, SlidingAggregateWindowExpr};
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
@@ -24,12 +26,15 @@ use datafusion::physical_plan::{
     WindowExpr,
 };
 use futures::stream::{self, BoxStream};
-use futures::{StreamExt, TryStreamExt};
+use futures::{Stream, StreamExt, TryStreamExt};
 use meridian_fragment::{Account, charged};
 use meridian_proto::rows::batch_bytes;
 
 /// Memory that a window holds without a reservation, so that small partitions pass beside a sort that fills the pool.
 const UNRESERVED_BYTES: usize = 4 << 20;
+
+/// Rows whose results a growing aggregate computes between two reservations. Each result may hold the whole partition.
+const GROWING_ROWS: usize = 32;
 
 /// The same operator, with its memory counted if it is a window.
 pub(super) fn counted(operator: Arc<dyn ExecutionPlan>) -> Arc<dyn ExecutionPlan> {
@@ -48,8 +53,8 @@ struct CountedExec {
 #[derive(Clone, Debug)]
 enum Part {
     Window,
-    /// The input of a window with a moving frame, which works under the statement's account.
-    Input(Option<Account>),
+    /// The input of a window with a moving frame, which works under the statement's account, and its longest batch.
+    Input(Option<Account>, usize),
 }
 
 impl CountedExec {
@@ -58,9 +63,10 @@ impl CountedExec {
     }
 
     fn rows(&self, partition: usize, context: Arc<TaskContext>) -> Result<BoxStream<'static, Result<RecordBatch>>> {
-        if let Part::Input(statement) = self.part.clone() {
+        if let Part::Input(statement, rows_max) = self.part.clone() {
             let mut rows = self.operator.execute(partition, context)?;
-            return Ok(stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task))).boxed());
+            let rows = stream::poll_fn(move |task| charged(statement.as_ref(), || rows.poll_next_unpin(task)));
+            return Ok(rows.map_ok(move |batch| pieces(batch, rows_max)).try_flatten().boxed());
         }
         let memory = MemoryConsumer::new("window").register(context.memory_pool());
         if let Some(window) = self.operator.downcast_ref::<WindowAggExec>() {
@@ -76,7 +82,10 @@ impl CountedExec {
             let next = |mut rows: Partitions| async move { Ok(rows.next().await?.map(|batch| (batch, rows))) };
             return Ok(stream::try_unfold(partitions, next).boxed());
         }
-        let input = |input| Self::of(Arc::clone(input), Part::Input(Account::current()));
+        let functions = self.operator.downcast_ref::<BoundedWindowAggExec>().map(BoundedWindowAggExec::window_expr);
+        let grows = functions.into_iter().flatten().any(|function| growing_aggregate(function.as_ref()).is_some());
+        let rows_max = if grows { GROWING_ROWS } else { usize::MAX };
+        let input = |input| Self::of(Arc::clone(input), Part::Input(Account::current(), rows_max));
         let inputs = self.operator.children().into_iter().map(input).collect();
         let window = Arc::clone(&self.operator)
             .replace_children(inputs, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Keep))?;
@@ -109,6 +118,32 @@ fn hand_up(account: &Account, column: &ArrayData) {
 
 fn reserve(memory: &MemoryReservation, bytes: usize) -> Result<()> {
     memory.try_resize(bytes.saturating_sub(UNRESERVED_BYTES))
+}
+
+/// The aggregate of a window function whose result may be as large as its partition, such as a list of all values.
+fn growing_aggregate(function: &dyn WindowExpr) -> Option<&AggregateFunctionExpr> {
+    let (any, frame) = (function.as_any(), function.get_window_frame());
+    let plain = any.downcast_ref::<PlainAggregateWindowExpr>().map(PlainAggregateWindowExpr::get_aggregate_expr);
+    let sliding = any.downcast_ref::<SlidingAggregateWindowExpr>().map(SlidingAggregateWindowExpr::get_aggregate_expr);
+    let is_unbounded = frame.start_bound.is_unbounded() || frame.end_bound.is_unbounded();
+    let has_any_size = |of: &DataType| of.primitive_width().is_none() && *of != DataType::Boolean;
+    plain.or(sliding).filter(|aggregate| is_unbounded && has_any_size(aggregate.field().data_type()))
+}
+
+/// Estimated bytes of the results of a growing aggregate, from its value over the whole partition. DataFusion makes
+/// all of them in one step, which nothing could stop. An error is left to that step, which also knows the FILTER.
+fn growing_result_bytes(function: &dyn WindowExpr, partition: &RecordBatch) -> Option<usize> {
+    let aggregate = growing_aggregate(function).filter(|_| partition.num_rows() > GROWING_ROWS)?;
+    let mut accumulator = aggregate.create_accumulator().ok()?;
+    accumulator.update_batch(&function.evaluate_args(partition).ok()?).ok()?;
+    let bytes = accumulator.evaluate().ok()?.to_array().ok()?.to_data().get_slice_memory_size().ok()?;
+    Some(bytes.saturating_mul(partition.num_rows()))
+}
+
+/// Cuts a batch into pieces of at most `rows_max` rows.
+fn pieces(batch: RecordBatch, rows_max: usize) -> impl Stream<Item = Result<RecordBatch>> {
+    let count = batch.num_rows();
+    stream::iter((0..count).step_by(rows_max).map(move |start| Ok(batch.slice(start, rows_max.min(count - start)))))
 }
 
 /// A window over whole partitions. Its input is sorted by their keys.
@@ -176,8 +211,15 @@ impl Partitions {
         let (ranges, mut columns) = (self.ranges(&rows)?, rows.columns().to_vec());
         for (function, field) in self.functions.iter().zip(&self.schema.fields()[rows.num_columns()..]) {
             reserve(&self.memory, bytes + rows.num_rows() * field.data_type().primitive_width().unwrap_or(8))?;
-            let of_partition =
-                |range: &std::ops::Range<usize>| function.evaluate(&rows.slice(range.start, range.len()));
+            let mut growing_bytes = 0_usize;
+            let of_partition = |range: &std::ops::Range<usize>| {
+                let partition = rows.slice(range.start, range.len());
+                if let Some(more) = growing_result_bytes(function.as_ref(), &partition) {
+                    growing_bytes = growing_bytes.saturating_add(more);
+                    reserve(&self.memory, bytes.saturating_add(growing_bytes))?;
+                }
+                function.evaluate(&partition)
+            };
             let parts = ranges.iter().map(of_partition).collect::<Result<Vec<ArrayRef>>>()?;
             let results = concat(&parts.iter().map(AsRef::as_ref).collect::<Vec<_>>())?;
             bytes += results.to_data().get_slice_memory_size()?;

@@ -68,6 +68,20 @@ async fn windows_hold_no_more_than_the_budget() {
 }
 
 #[tokio::test]
+async fn results_that_repeat_their_partition_are_counted_before_they_are_made() {
+    let small = Small::start().await;
+    let over = |size: &str, window: &str, rows: u32| {
+        format!("SELECT sum({size}(a)) FROM (SELECT {window} a FROM generate_series(1, {rows}) g) s")
+    };
+    let texts = "string_agg(repeat('x', 1000), '')";
+    small.check(&over("cardinality", "array_agg(g) OVER ()", 20_000), "53200").await;
+    small.check(&over("length", &format!("{texts} OVER ()"), 1500), "53200").await;
+    small.check(&over("cardinality", "array_agg(g) OVER ()", 100), "10000").await;
+    // Each result of a running frame leaves soon after it was made.
+    small.check(&over("length", &format!("{texts} OVER (ORDER BY g)"), 550), "151525000").await;
+}
+
+#[tokio::test]
 async fn partitions_are_whole_wherever_batches_end() {
     let small = Small::start().await;
     for size in [1, 7, 4096, 8192, 10_000] {
@@ -226,5 +240,5 @@ async fn a_data_node_at_its_limit_ends_its_largest_scan() {
 fn default_budgets_follow_the_limit() {
     let log = Node::start_with(&["--shards", "2", "--set", "node.memory=1GiB"]).log();
     assert!(log.contains("of 1024 MiB (node.memory)") && !log.contains("budgets exceed"), "{log}");
-    assert!(log.contains("statements_mib=256") && log.contains("memtable_mib=42"), "{log}");
+    assert!(log.contains("statements_mib=256") && log.contains("memtable_mib=28"), "{log}");
 }
