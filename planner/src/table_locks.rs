@@ -1,4 +1,4 @@
-//! Locks on whole tables, over all access nodes (R21).
+//! Locks on whole tables, over all access nodes (R32).
 //!
 //! A weak lock, such as every writer's, is an entry in the memory of its session's node. A strong lock also stands in
 //! its transaction's workspace, where all nodes see it. Requests queue by catalog version. A weak one waits for the

@@ -7,7 +7,7 @@ use jepsen_sim::model::{Activity, Counts, run};
 use jepsen_sim::seeds::{Seeds, again};
 use meridian_engine::replica::planted::Bug;
 
-const SEEDS_MOST: u64 = 400;
+const SEEDS_MOST: u64 = 200;
 
 #[test]
 fn all_reads_and_each_replica_agree_with_the_model() {

@@ -1,4 +1,4 @@
-//! The table locks of a session: those of its writes and its DDL, and LOCK TABLE (R21). Queries take none, since they
+//! The table locks of a session: those of its writes and its DDL, and LOCK TABLE (R32). Queries take none, since they
 //! read a snapshot. A statement that has waited starts from the catalog that the lock's holder has left.
 
 use std::sync::Arc;

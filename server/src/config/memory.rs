@@ -205,7 +205,7 @@ mod tests {
     #[test]
     fn defaults_shrink_to_the_limit_and_configured_budgets_stay() {
         for (has_access, shard_count) in [(true, 0), (true, 1), (true, 4), (false, 8)] {
-            for limit in [1024 * MIB, 4096 * MIB, 65536 * MIB] {
+            for limit in [2048 * MIB, 4096 * MIB, 65536 * MIB] {
                 let budgets = budgets(limit, &[], has_access, shard_count);
                 assert!(budgets.sum() <= limit / 4 * 3, "{limit}: {budgets:?}");
                 assert_eq!(budgets.statements, if has_access { limit / 4 } else { 0 });

@@ -152,22 +152,26 @@ async fn a_transaction_whose_gateway_dies_is_not_visible() {
 }
 
 #[tokio::test]
-async fn a_table_whose_creation_got_no_answer_is_not_said_to_be_surely_missing() {
+async fn only_ddl_that_was_never_proposed_is_said_to_be_surely_missing() {
     let mut cluster = Cluster::start(3, 1);
     cluster.wait_voters(3);
     let leader = cluster.leader();
     let sql = cluster.access[leader].connect().await;
     // Only the commit can have an unknown outcome: the steps before it are private to the transaction.
-    sql.run("BEGIN; CREATE TABLE t (v int)").await;
+    sql.run("BEGIN; CREATE SCHEMA s").await;
+    // A transaction with a workspace first asks the meta group whether it still has that.
+    let other = cluster.access[leader].connect().await;
+    other.run("BEGIN; CREATE TABLE t (v int)").await;
     let followers: Vec<usize> = (0..3).filter(|position| *position != leader).collect();
     // The leader takes the proposal into its log, where it may yet win.
     followers.iter().for_each(|follower| cluster.access[*follower].signal(libc::SIGSTOP));
-    let (state, message) = sql.fail("COMMIT").await;
+    let ((state, message), (other_state, _)) = tokio::join!(sql.fail("COMMIT"), other.fail("COMMIT"));
     followers.iter().for_each(|follower| cluster.access[*follower].signal(libc::SIGCONT));
-    assert_eq!(state, "08007", "{message}");
+    assert_eq!([state, other_state], ["08007", "57P03"], "{message}");
     cluster.wait_ready();
     let sql = cluster.connect().await;
-    sql.run("CREATE TABLE IF NOT EXISTS t (v int)").await;
+    sql.run("CREATE SCHEMA IF NOT EXISTS s").await;
+    sql.run("CREATE TABLE t (v int)").await;
     sql.run("INSERT INTO t VALUES (1)").await;
     assert_eq!(sql.one("SELECT count(*) FROM t").await, "1");
     cluster.assert_no_panic();
