@@ -20,6 +20,9 @@ use futures::future::LocalBoxFuture;
 use glommio::{Latency, LocalExecutorBuilder, Placement, Shares, TaskQueueHandle};
 use meridian_engine::pace;
 use meridian_proto::{Refusal, ShardId};
+use nix::sched::{CpuSet, sched_getaffinity};
+use nix::time::ClockId;
+use nix::unistd::Pid;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tracing::{error, info};
 
@@ -274,13 +277,12 @@ impl<S: Clone + 'static> ShardHandle<S> {
     #[must_use]
     pub fn processor_time(&self) -> Option<Duration> {
         let thread = self.0.thread.lock().unwrap_or_else(PoisonError::into_inner);
-        let (mut clock, mut time) = (0, libc::timespec { tv_sec: 0, tv_nsec: 0 });
-        // SAFETY: the lock keeps the thread from being joined, and both calls write only to our locals.
-        let is_read = unsafe {
-            libc::pthread_getcpuclockid(thread.as_ref()?.as_pthread_t(), &raw mut clock) == 0
-                && libc::clock_gettime(clock, &raw mut time) == 0
-        };
-        is_read.then(|| Duration::new(time.tv_sec as u64, time.tv_nsec as u32))
+        let mut clock = 0;
+        // SAFETY: the lock keeps the thread from being joined, and the call writes only to our local.
+        if unsafe { libc::pthread_getcpuclockid(thread.as_ref()?.as_pthread_t(), &raw mut clock) } != 0 {
+            return None;
+        }
+        ClockId::from_raw(clock).now().ok().map(Duration::from)
     }
 
     fn send(&self, message: Message<S>) -> Result<(), Refusal> {
@@ -428,16 +430,9 @@ fn placement(shard: ShardId) -> Placement {
 
 /// Cores of this process's affinity mask. A container may be allowed only some of the machine's cores.
 fn allowed_cores() -> Vec<usize> {
-    // SAFETY: an all-zero cpu_set_t is an empty set.
-    let mut set: libc::cpu_set_t = unsafe { std::mem::zeroed() };
-    // SAFETY: the kernel writes at most the size given, which we own. The main thread's mask is the process's.
-    let outcome =
-        unsafe { libc::sched_getaffinity(std::process::id() as libc::pid_t, size_of_val(&set), &raw mut set) };
-    if outcome != 0 {
-        return Vec::new();
-    }
-    // SAFETY: only indexes within the set are asked for.
-    (0..libc::CPU_SETSIZE as usize).filter(|core| unsafe { libc::CPU_ISSET(*core, &set) }).collect()
+    // The main thread's mask is the process's.
+    let Ok(set) = sched_getaffinity(Pid::this()) else { return Vec::new() };
+    (0..CpuSet::count()).filter(|core| set.is_set(*core) == Ok(true)).collect()
 }
 
 /// Number of cores that this process may use, at least 1.

@@ -2,9 +2,7 @@
 //! longer lists.
 
 use std::collections::HashMap;
-use std::ffi::CString;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::pin::pin;
 use std::sync::Arc;
@@ -16,6 +14,7 @@ use meridian_engine::Shard;
 use meridian_proto::catalog::{ChunkState, NodeRole};
 use meridian_proto::era::OlderCatalog;
 use meridian_proto::{ChunkId, ClusterId, Epoch, Incarnation, NodeId, Refusal, StartMark, wire};
+use nix::sys::statvfs::statvfs;
 use tokio::sync::{Notify, mpsc, watch};
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_stream::wrappers::ReceiverStream;
@@ -254,18 +253,12 @@ struct DiskFigures {
 }
 
 fn disk_figures(directory: &Path) -> io::Result<DiskFigures> {
-    let path = CString::new(directory.as_os_str().as_bytes())?;
-    // SAFETY: all-zero is a valid value of this plain struct.
-    let mut figures: libc::statvfs = unsafe { std::mem::zeroed() };
-    // SAFETY: the path ends with a NUL, and the kernel writes one statvfs, which we own.
-    if unsafe { libc::statvfs(path.as_ptr(), &raw mut figures) } != 0 {
-        return Err(io::Error::last_os_error());
-    }
-    let block = figures.f_frsize;
+    let figures = statvfs(directory)?;
+    let block = figures.fragment_size();
     Ok(DiskFigures {
         // The space that a process without root rights can use.
-        free_bytes: figures.f_bavail.saturating_mul(block),
-        used_bytes: figures.f_blocks.saturating_sub(figures.f_bfree).saturating_mul(block),
+        free_bytes: figures.blocks_available().saturating_mul(block),
+        used_bytes: figures.blocks().saturating_sub(figures.blocks_free()).saturating_mul(block),
     })
 }
 

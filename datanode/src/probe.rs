@@ -3,6 +3,9 @@
 use std::fs;
 use std::io;
 
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::unistd::close;
+
 /// Entries of the ring that is created as a test.
 const PROBE_ENTRIES: libc::c_uint = 4;
 /// `struct io_uring_params` is 120 bytes; the kernel fills it in.
@@ -15,7 +18,7 @@ const PROBE_OPERATIONS: libc::c_uint = 256;
 /// Assumed limit of open files when it cannot be read: the default of Linux.
 const OPEN_FILES_UNKNOWN: u64 = 1024;
 /// Least locked memory that an executor needs. glommio checks it against the soft limit.
-const MEMLOCK_BYTES_MIN: libc::rlim_t = 512 << 10;
+const MEMLOCK_BYTES_MIN: u64 = 512 << 10;
 
 /// Creates a ring as a test and checks the limit of locked memory.
 ///
@@ -41,8 +44,7 @@ fn probe_ring() -> io::Result<()> {
         libc::syscall(libc::SYS_io_uring_register, ring, REGISTER_PROBE, operations.as_mut_ptr(), PROBE_OPERATIONS)
     };
     let outcome = if registered < 0 { Err(io::Error::last_os_error()) } else { Ok(()) };
-    // SAFETY: we opened it and nobody else knows it.
-    unsafe { libc::close(ring) };
+    close(ring)?;
     outcome
 }
 
@@ -74,21 +76,14 @@ fn explain(error: &io::Error, disabled: Option<&str>) -> String {
 }
 
 fn probe_memlock() -> Result<(), String> {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the kernel writes one rlimit, which we own.
-    if unsafe { libc::getrlimit(libc::RLIMIT_MEMLOCK, &raw mut limit) } != 0 {
-        return Err(format!("the memlock limit cannot be read: {}", io::Error::last_os_error()));
-    }
-    if limit.rlim_cur >= MEMLOCK_BYTES_MIN {
-        return Ok(());
-    }
-    let found = limit.rlim_cur >> 10;
+    let (soft, hard) =
+        getrlimit(Resource::RLIMIT_MEMLOCK).map_err(|error| format!("the memlock limit cannot be read: {error}"))?;
     // A process may raise its soft limit up to the hard limit.
-    limit.rlim_cur = limit.rlim_max;
-    // SAFETY: the kernel reads one rlimit, which we own.
-    if limit.rlim_max >= MEMLOCK_BYTES_MIN && unsafe { libc::setrlimit(libc::RLIMIT_MEMLOCK, &raw const limit) } == 0 {
+    let raise = || hard >= MEMLOCK_BYTES_MIN && setrlimit(Resource::RLIMIT_MEMLOCK, hard, hard).is_ok();
+    if soft >= MEMLOCK_BYTES_MIN || raise() {
         return Ok(());
     }
+    let found = soft >> 10;
     Err(format!(
         "only {found} KiB of memory may be locked, io_uring needs {} KiB: raise the memlock limit (ulimit -l 8192, \
          LimitMEMLOCK=8M, or docker --ulimit memlock=8388608)",
@@ -98,15 +93,8 @@ fn probe_memlock() -> Result<(), String> {
 
 /// The number of files that this process may have open. Raises the soft limit to the hard limit first.
 pub fn raise_open_files() -> u64 {
-    let mut limit = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the kernel writes one rlimit, which we own.
-    if unsafe { libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut limit) } != 0 {
-        return OPEN_FILES_UNKNOWN;
-    }
-    let found = limit.rlim_cur;
-    limit.rlim_cur = limit.rlim_max;
-    // SAFETY: the kernel reads one rlimit, which we own.
-    if unsafe { libc::setrlimit(libc::RLIMIT_NOFILE, &raw const limit) } == 0 { limit.rlim_max } else { found }
+    let Ok((soft, hard)) = getrlimit(Resource::RLIMIT_NOFILE) else { return OPEN_FILES_UNKNOWN };
+    setrlimit(Resource::RLIMIT_NOFILE, hard, hard).map_or(soft, |()| hard)
 }
 
 #[cfg(test)]

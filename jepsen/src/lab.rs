@@ -18,6 +18,7 @@ use std::path::{Path, PathBuf};
 use std::rc::Rc;
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
 use serde_json::Value;
 use tempfile::TempDir;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -188,12 +189,12 @@ impl Lab {
 
     pub fn kill(&mut self, nodes: &[usize]) {
         // All get the signal before the first is waited for.
-        self.signal(nodes, libc::SIGKILL);
+        self.signal(nodes, Signal::SIGKILL);
         nodes.iter().for_each(|node| self.set_child(*node, None));
     }
 
     pub fn pause(&mut self, nodes: &[usize]) {
-        self.signal(nodes, libc::SIGSTOP);
+        self.signal(nodes, Signal::SIGSTOP);
     }
 
     pub fn hang(&mut self, node: usize, shard: usize) -> Result<(), Error> {
@@ -238,7 +239,7 @@ impl Lab {
         for node in self.members() {
             self.nodes[node].disk.iter().try_for_each(Disk::free)?;
             match &mut self.nodes[node].child {
-                Some(child) => child.signal(libc::SIGCONT),
+                Some(child) => child.signal(Signal::SIGCONT),
                 None => self.spawn(node)?,
             }
         }
@@ -341,7 +342,7 @@ impl Lab {
         self.nodes[node].child = child;
     }
 
-    fn signal(&mut self, nodes: &[usize], signal: libc::c_int) {
+    fn signal(&mut self, nodes: &[usize], signal: Signal) {
         for node in nodes {
             self.nodes[*node].child.iter_mut().for_each(|child| child.signal(signal));
         }

@@ -6,7 +6,6 @@ pub(crate) mod byte_parts;
 pub(crate) mod bytes;
 pub(crate) mod patterns;
 pub(crate) mod matches;
-pub(crate) mod md5;
 pub(crate) mod quoting;
 pub(crate) mod strings;
 pub(crate) mod substrings;

@@ -8,11 +8,11 @@ use arrow::array::{Array, ArrayRef, AsArray, ListBuilder, StringArray, StringBui
 use arrow::datatypes::{DataType, Int32Type, Int64Type};
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
+use md5::{Digest, Md5};
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
 use crate::made::Texts;
-use crate::text::md5::hex_digest;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Any, Array, BigInt, Bytes, Integer, Text};
@@ -241,6 +241,10 @@ fn md5_of_texts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn md5_of_bytes(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let digests = columns[0].as_binary::<i32>().iter().map(|bytes| bytes.map(hex_digest));
     Ok(Arc::new(digests.collect::<StringArray>()))
+}
+
+fn hex_digest(bytes: &[u8]) -> String {
+    format!("{:032x}", u128::from_be_bytes(Md5::digest(bytes).into()))
 }
 
 #[cfg(test)]

@@ -8,9 +8,11 @@ use std::net::Ipv4Addr;
 use std::os::unix::process::CommandExt;
 use std::process::Command;
 
+use nix::sched::{CloneFlags, unshare};
+
 use super::link::Link;
 use super::relay::{HardwareAddress, Relay};
-use super::system::{Child, Isolation, execute, program, unshare};
+use super::system::{Child, Isolation, execute, program};
 use crate::Error;
 
 pub const SUBNET: &str = "10.77.0.0/16";
@@ -33,7 +35,7 @@ impl Bridge {
 
     /// Moves the calling thread, and all that it starts afterwards, into a new network.
     pub fn create(_: Isolation) -> Result<Self, Error> {
-        unshare(libc::CLONE_NEWNET)?;
+        unshare(CloneFlags::CLONE_NEWNET)?;
         // Without an address of its own, a bridge changes it when a port is added.
         ip(program("ip"), "link add name switch address 02:fe:00:00:00:00 up type bridge")?;
         ip(program("ip"), &format!("address add {CLIENTS}/16 dev switch"))?;
@@ -43,7 +45,7 @@ impl Bridge {
     pub fn add_host(&mut self) -> Result<Ipv4Addr, Error> {
         let mut sleep = program("sleep");
         // SAFETY: one system call between fork and exec.
-        unsafe { sleep.arg("infinity").pre_exec(|| unshare(libc::CLONE_NEWNET)) };
+        unsafe { sleep.arg("infinity").pre_exec(|| Ok(unshare(CloneFlags::CLONE_NEWNET)?)) };
         let (host, holder) = (self.holders.len(), Child(sleep.spawn()?));
         let peer = format!("name eth0 address {} netns {}", spell(hardware_address(host)), holder.0.id());
         self.holders.push(holder);

@@ -8,7 +8,13 @@ use std::os::fd::FromRawFd;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, Stdio};
-use std::ptr::null_mut;
+
+use nix::sched::{CloneFlags, unshare};
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::ptrace;
+use nix::sys::signal::{Signal, kill};
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::{Pid, getegid, geteuid};
 
 use crate::Error;
 
@@ -26,7 +32,7 @@ pub struct Isolation(());
 impl Isolation {
     /// Must be called before the first thread is started. `None` where namespaces are forbidden.
     pub fn enter() -> Option<Self> {
-        if unshare(libc::CLONE_NEWNS).is_err() {
+        if unshare(CloneFlags::CLONE_NEWNS).is_err() {
             // A user namespace cannot be left, so a child tries first whether it is of any use.
             execute(program("unshare").args(["--map-root-user", "--mount", "true"])).ok()?;
             become_root().ok()?;
@@ -69,10 +75,10 @@ impl Drop for Disk {
 pub struct Child(pub std::process::Child);
 
 impl Child {
-    pub fn signal(&mut self, signal: libc::c_int) {
+    pub fn signal(&mut self, signal: Signal) {
         if let Ok(None) = self.0.try_wait() {
-            // SAFETY: touches no memory. The child is not waited for yet, so the id is still its own.
-            unsafe { libc::kill(self.0.id().cast_signed(), signal) };
+            // The child is not waited for yet, so the id is still its own. An error means that it has ended.
+            let _ = kill(Pid::from_raw(self.0.id().cast_signed()), signal);
         }
     }
 
@@ -82,9 +88,10 @@ impl Child {
         let task =
             tasks.find(|task| std::fs::read_to_string(task.path().join("comm")).is_ok_and(|it| it.trim() == name));
         let thread = task.ok_or(format!("no thread is called {name}"))?.file_name().to_string_lossy().parse()?;
-        trace(libc::PTRACE_SEIZE, thread).map_err(|error| format!("hang needs ptrace: {error}"))?;
+        let thread = Pid::from_raw(thread);
+        ptrace::seize(thread, ptrace::Options::empty()).map_err(|error| format!("hang needs ptrace: {error}"))?;
         let stopped = StoppedThread(thread);
-        trace(libc::PTRACE_INTERRUPT, thread)?;
+        ptrace::interrupt(thread)?;
         stopped.wait();
         Ok(stopped)
     }
@@ -92,26 +99,26 @@ impl Child {
 
 impl Drop for Child {
     fn drop(&mut self) {
-        self.signal(libc::SIGKILL);
+        self.signal(Signal::SIGKILL);
         // An error means that the child was waited for already.
         let _ = self.0.wait();
     }
 }
 
 /// A thread of a child that stands still until this is dropped.
-pub struct StoppedThread(libc::pid_t);
+pub struct StoppedThread(Pid);
 
 impl StoppedThread {
     fn wait(&self) {
-        // SAFETY: no status is asked for, so no memory is touched.
-        unsafe { libc::waitpid(self.0, null_mut(), libc::__WALL) };
+        // An error means that the thread is gone.
+        let _ = waitpid(self.0, Some(WaitPidFlag::__WALL));
     }
 }
 
 impl Drop for StoppedThread {
     fn drop(&mut self) {
         // A thread that has died meanwhile stays until its tracer has waited for it.
-        if trace(libc::PTRACE_DETACH, self.0).is_err() {
+        if ptrace::detach(self.0, None).is_err() {
             self.wait();
         }
     }
@@ -126,7 +133,7 @@ pub fn program(name: impl AsRef<OsStr>) -> Command {
     command.env("PATH", format!("{}:/usr/sbin:/sbin", std::env::var("PATH").unwrap_or_default()));
     command.stdin(Stdio::null()).process_group(0);
     // SAFETY: one system call between fork and exec.
-    unsafe { command.pre_exec(|| checked(libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL))) };
+    unsafe { command.pre_exec(|| Ok(set_pdeathsig(Signal::SIGKILL)?)) };
     command
 }
 
@@ -137,11 +144,6 @@ pub fn execute(command: &mut Command) -> Result<(), Error> {
         return Ok(());
     }
     Err(format!("{command:?}: {}", String::from_utf8_lossy(&output.stderr).trim()).into())
-}
-
-pub fn unshare(flags: libc::c_int) -> io::Result<()> {
-    // SAFETY: touches no memory.
-    checked(unsafe { libc::unshare(flags) })
 }
 
 /// A socket that reads and writes the Ethernet frames of an interface, and never blocks.
@@ -169,18 +171,11 @@ pub fn packet_socket(interface: &str) -> io::Result<File> {
 
 /// Enters a user namespace in which the calling user is root.
 fn become_root() -> io::Result<()> {
-    // SAFETY: reads two numbers of this process.
-    let (user, group) = unsafe { (libc::geteuid(), libc::getegid()) };
-    unshare(libc::CLONE_NEWUSER | libc::CLONE_NEWNS)?;
+    let (user, group) = (geteuid(), getegid());
+    unshare(CloneFlags::CLONE_NEWUSER | CloneFlags::CLONE_NEWNS)?;
     std::fs::write("/proc/self/setgroups", "deny")?;
     std::fs::write("/proc/self/uid_map", format!("0 {user} 1"))?;
     std::fs::write("/proc/self/gid_map", format!("0 {group} 1"))
-}
-
-fn trace(request: libc::c_uint, thread: libc::pid_t) -> io::Result<()> {
-    // SAFETY: the requests of this file take neither an address nor data.
-    let code = unsafe { libc::ptrace(request, thread, null_mut::<libc::c_void>(), null_mut::<libc::c_void>()) };
-    if code == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
 fn checked(code: libc::c_int) -> io::Result<()> {

@@ -2,9 +2,9 @@
 
 use std::fs::File;
 use std::net::Ipv4Addr;
-use std::os::fd::AsRawFd;
 use std::time::Duration;
 
+use nix::sched::{CloneFlags, setns};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpSocket, TcpStream};
 use tokio::time::{Instant, timeout};
@@ -76,8 +76,8 @@ async fn transfer(sender: &mut TcpStream, receiver: &mut TcpStream, bytes: usize
 
 fn socket_in(namespace: File) -> TcpSocket {
     let open = move || {
-        // SAFETY: touches no memory, and moves only this thread.
-        assert_eq!(unsafe { libc::setns(namespace.as_raw_fd(), libc::CLONE_NEWNET) }, 0);
+        // Only this thread moves.
+        setns(&namespace, CloneFlags::CLONE_NEWNET).unwrap();
         TcpSocket::new_v4().unwrap()
     };
     std::thread::spawn(open).join().unwrap()

@@ -1,9 +1,10 @@
 //! The free and used space of a disk.
 
-use std::ffi::CString;
 use std::io;
-use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+
+use nix::sys::statvfs::statvfs;
+use nix::unistd::geteuid;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct DiskSpace {
@@ -20,21 +21,13 @@ impl DiskSpace {
     /// # Errors
     /// When the path does not exist.
     pub fn of(path: &Path) -> io::Result<Self> {
-        let path = CString::new(path.as_os_str().as_bytes())?;
-        // SAFETY: all-zero is a valid value of this plain struct.
-        let mut figures: libc::statvfs = unsafe { std::mem::zeroed() };
-        // SAFETY: the path ends with a NUL, and the kernel writes one statvfs, which we own.
-        if unsafe { libc::statvfs(path.as_ptr(), &raw mut figures) } != 0 {
-            return Err(io::Error::last_os_error());
-        }
-        // SAFETY: only asks who this process is.
-        let is_root = unsafe { libc::geteuid() } == 0;
-        let free_blocks = if is_root { figures.f_bfree } else { figures.f_bavail };
-        let used_blocks = figures.f_blocks.saturating_sub(figures.f_bfree);
-        let block_bytes = figures.f_frsize;
+        let figures = statvfs(path)?;
+        let free_blocks = if geteuid().is_root() { figures.blocks_free() } else { figures.blocks_available() };
+        let used_blocks = figures.blocks().saturating_sub(figures.blocks_free());
+        let block_bytes = figures.fragment_size();
         Ok(Self {
             free_bytes: free_blocks.saturating_mul(block_bytes),
-            available_bytes: figures.f_bavail.saturating_mul(block_bytes),
+            available_bytes: figures.blocks_available().saturating_mul(block_bytes),
             used_bytes: used_blocks.saturating_mul(block_bytes),
         })
     }

@@ -1,6 +1,7 @@
 //! Figures in Prometheus' text form.
 
 use meridian_proto::wire;
+use nix::unistd::{SysconfVar, sysconf};
 use prometheus::{
     Encoder, Gauge, GaugeVec, IntCounter, IntCounterVec, IntGauge, IntGaugeVec, Opts, Registry, TextEncoder,
 };
@@ -142,8 +143,7 @@ impl Process {
         // The second field is the name in parentheses and may hold spaces.
         let fields: Vec<&str> = stat.rsplit_once(')')?.1.split_whitespace().collect();
         let field = |number: usize| fields.get(number - 3)?.parse::<u64>().ok();
-        // SAFETY: `sysconf` touches no memory of ours.
-        let (ticks, page) = unsafe { (libc::sysconf(libc::_SC_CLK_TCK), libc::sysconf(libc::_SC_PAGESIZE)) };
+        let (ticks, page) = (sysconf(SysconfVar::CLK_TCK).ok()??, sysconf(SysconfVar::PAGE_SIZE).ok()??);
         Some(Self {
             cpu_seconds: (field(14)? + field(15)?) as f64 / ticks as f64,
             resident_bytes: field(24)? * u64::try_from(page).ok()?,

@@ -6,6 +6,8 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use nix::unistd::geteuid;
+
 /// Prefix of a demo folder's name.
 pub const FOLDER_PREFIX: &str = "meridian-demo-";
 const LOCK_FILE: &str = "demo.lock";
@@ -39,8 +41,7 @@ pub fn remove(temporary: &Path) -> Vec<PathBuf> {
 
 /// Whether the path is a real folder, not a link, and belongs to this user.
 fn is_ours(path: &Path) -> bool {
-    // SAFETY: only asks who this process is.
-    let user = unsafe { libc::geteuid() };
+    let user = geteuid().as_raw();
     fs::symlink_metadata(path).is_ok_and(|metadata| metadata.is_dir() && metadata.uid() == user)
 }
 

@@ -4,6 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::{Pid, getppid};
 use serde_json::Value;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::TcpStream;
@@ -183,7 +186,7 @@ impl Cluster {
     /// Ends all nodes: sends SIGTERM, waits, then kills those that remain.
     pub async fn stop(mut self) {
         for node in &self.nodes {
-            node.signal(libc::SIGTERM);
+            node.signal(Signal::SIGTERM);
         }
         let deadline = tokio::time::Instant::now() + STOP_TIMEOUT;
         for node in &mut self.nodes {
@@ -196,11 +199,11 @@ impl Cluster {
 }
 
 impl Node {
-    fn signal(&self, signal: libc::c_int) {
+    fn signal(&self, signal: Signal) {
         // The id belongs to the child until somebody has waited for it, so it cannot be another process's.
-        let Some(id) = self.child.id().and_then(|id| libc::pid_t::try_from(id).ok()) else { return };
-        // SAFETY: `kill` touches no memory of ours.
-        unsafe { libc::kill(id, signal) };
+        let Some(id) = self.child.id().and_then(|id| i32::try_from(id).ok()) else { return };
+        // An error means that the node has ended.
+        let _ = kill(Pid::from_raw(id), signal);
     }
 }
 
@@ -238,14 +241,12 @@ fn node_command(role: &str, name: &str, join: &[String], folder: &Path, log: &Pa
 
 /// Lets the kernel kill the child when the thread that started it ends, even after `kill -9` of the demo.
 fn die_with_parent(command: &mut Command) {
-    let parent = std::process::id();
+    let parent = Pid::this();
     // SAFETY: between fork and exec only system calls that are safe there.
     unsafe {
         command.pre_exec(move || {
-            if libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL) != 0 {
-                return Err(std::io::Error::last_os_error());
-            }
-            if libc::getppid() as u32 != parent {
+            set_pdeathsig(Signal::SIGKILL)?;
+            if getppid() != parent {
                 return Err(std::io::Error::other("the demo has ended"));
             }
             Ok(())

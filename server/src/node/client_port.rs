@@ -7,6 +7,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::net::{SocketAddr, UnixListener, UnixStream};
 use std::time::Duration;
 
+use nix::unistd::geteuid;
 use tokio::net::TcpStream;
 use tokio::sync::mpsc;
 use tracing::warn;
@@ -80,8 +81,7 @@ async fn accept(listener: tokio::net::TcpListener, sender: &mpsc::Sender<TcpStre
 
 /// Only root and the node's own user may take the port, since clients send their passwords to it.
 async fn next_request(requests: Option<tokio::net::UnixListener>) -> Option<tokio::net::UnixStream> {
-    // SAFETY: reads a number of this process.
-    let allowed = [0, unsafe { libc::geteuid() }];
+    let allowed = [0, geteuid().as_raw()];
     loop {
         let (request, _) = requests.as_ref()?.accept().await.ok()?;
         if request.peer_cred().is_ok_and(|peer| allowed.contains(&peer.uid())) {

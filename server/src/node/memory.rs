@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use meridian_datanode::identity::Folder;
 use meridian_planner::{Account, end_largest};
+use nix::unistd::{SysconfVar, sysconf};
 
 use super::folder::DataFolder;
 use crate::config::{Budgets, Config};
@@ -120,8 +121,7 @@ impl Guard {
         let length = self.sizes.read_at(&mut text, 0).unwrap_or(0);
         let mut pages = str::from_utf8(&text[..length]).unwrap_or("").split(' ').skip(1).map(str::parse::<usize>);
         let (Some(Ok(resident)), Some(Ok(of_files))) = (pages.next(), pages.next()) else { return 0 };
-        // SAFETY: reads a constant of the system.
-        let page_bytes = unsafe { libc::sysconf(libc::_SC_PAGESIZE) };
+        let page_bytes = sysconf(SysconfVar::PAGE_SIZE).ok().flatten().unwrap_or(0);
         resident.saturating_sub(of_files) * usize::try_from(page_bytes).unwrap_or(0)
     }
 }

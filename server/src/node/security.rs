@@ -6,6 +6,9 @@ use std::sync::Arc;
 use meridian_client::cluster::credentials::{CertificateFiles, Credentials};
 use meridian_client::cluster::subject::Holder;
 use meridian_planner::gateway::pg::{Admission, AdmissionOptions};
+use nix::sys::resource::{Resource, getrlimit, setrlimit};
+use nix::sys::stat::{Mode, umask};
+use nix::unistd::geteuid;
 use tracing::warn;
 
 use crate::config::{Config, Role};
@@ -13,16 +16,11 @@ use crate::failure::Failure;
 
 /// Keeps the node's files and memory from other users, and allows as many sockets as the system does.
 pub fn confine() {
-    let mut files = libc::rlimit { rlim_cur: 0, rlim_max: 0 };
-    // SAFETY: the calls only read and write the structs that they are given.
-    unsafe {
-        libc::umask(0o077);
-        // A core dump would hold keys and passwords.
-        libc::setrlimit(libc::RLIMIT_CORE, &libc::rlimit { rlim_cur: 0, rlim_max: 0 });
-        if libc::getrlimit(libc::RLIMIT_NOFILE, &raw mut files) == 0 {
-            libc::setrlimit(libc::RLIMIT_NOFILE, &libc::rlimit { rlim_cur: files.rlim_max, ..files });
-        }
-    }
+    umask(Mode::S_IRWXG | Mode::S_IRWXO);
+    // A core dump would hold keys and passwords. Lowering a limit cannot fail.
+    let _ = setrlimit(Resource::RLIMIT_CORE, 0, 0);
+    // A node also runs with the limit that it was given.
+    let _ = getrlimit(Resource::RLIMIT_NOFILE).and_then(|(_, hard)| setrlimit(Resource::RLIMIT_NOFILE, hard, hard));
 }
 
 /// The node's certificate, which must be for its role.
@@ -73,8 +71,7 @@ pub fn who_may_connect(config: &Config) -> String {
 
 /// Warns of risks that earlier releases allowed, and that therefore do not stop a start.
 pub fn warn_of_risks(config: &Config, cluster_address: &str) {
-    // SAFETY: reads a number of this process.
-    if unsafe { libc::geteuid() } == 0 {
+    if geteuid().is_root() {
         warn!("this node runs as root; give it a user of its own");
     }
     if config.certs.is_none() && cluster_address.parse().is_ok_and(|address: SocketAddr| !address.ip().is_loopback()) {

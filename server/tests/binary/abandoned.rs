@@ -1,5 +1,7 @@
 //! Sessions of an access node that was taken for dead. Those that have lost tables end, and touch no lasting table.
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Node, Sql, sqlstate_of};
 
 const TEMPORARY: &str = "CREATE TEMP TABLE work (v int); INSERT INTO work VALUES (7)";
@@ -54,10 +56,10 @@ async fn a_session_whose_tables_were_taken_ends_and_leaves_lasting_tables_alone(
     }
     let pause = async {
         watcher.wait_for(WAITING, &["1"]).await;
-        paused.signal(libc::SIGSTOP);
+        paused.signal(Signal::SIGSTOP);
         watcher.run("INSERT INTO claimed VALUES (1)").await;
         watcher.run("CREATE SCHEMA afterwards").await;
-        paused.signal(libc::SIGCONT);
+        paused.signal(Signal::SIGCONT);
         locker.run("COMMIT").await;
     };
     assert_eq!(tokio::join!(routine.fail(ROUTINE), pause).0.0, "57P01");

@@ -3,6 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Node, NodeSpec, meridian, run, snapshot};
 
 /// A copy of a folder, beside it.
@@ -95,14 +97,14 @@ async fn a_copy_that_came_up_unseen_ends_once_the_cluster_hears_of_it() {
     cluster.access[2].wait_ready();
 
     // Started more often than the original, while nobody answers.
-    cluster.access.iter().for_each(|node| node.signal(libc::SIGSTOP));
+    cluster.access.iter().for_each(|node| node.signal(Signal::SIGSTOP));
     let mut copied = stray(folder, "an3");
     for _ in 0..3 {
         copied.run();
         copied.kill();
     }
     copied.run();
-    cluster.access.iter().for_each(|node| node.signal(libc::SIGCONT));
+    cluster.access.iter().for_each(|node| node.signal(Signal::SIGCONT));
     assert_eq!(copied.wait_end().code(), Some(1));
     let log = copied.log();
     let line = log.lines().last().unwrap_or_default();
@@ -124,12 +126,12 @@ async fn the_older_process_of_a_node_ends_when_it_hears_of_the_newer_one() {
     for position in [leader, (leader + 1) % 3] {
         let name = cluster.access[position].name().to_owned();
         // It hangs, and somebody starts it elsewhere.
-        cluster.access[position].signal(libc::SIGSTOP);
+        cluster.access[position].signal(Signal::SIGSTOP);
         let folder = copy(cluster.access[position].folder(), &format!("{name}-elsewhere"));
         let mut elsewhere = stray(folder, &name);
         elsewhere.run();
         elsewhere.wait_ready();
-        cluster.access[position].signal(libc::SIGCONT);
+        cluster.access[position].signal(Signal::SIGCONT);
         assert_eq!(cluster.access[position].wait_end().code(), Some(1));
         assert_last_line(&cluster.access[position], "was started elsewhere, for start 2; this is start 1");
         cluster.access[position] = elsewhere;
@@ -145,7 +147,7 @@ async fn the_older_process_of_a_node_ends_when_it_hears_of_the_newer_one() {
 #[tokio::test]
 async fn an_only_access_node_hears_from_data_nodes_that_it_was_started_elsewhere() {
     let mut cluster = Cluster::start(1, 1);
-    cluster.access[0].signal(libc::SIGSTOP);
+    cluster.access[0].signal(Signal::SIGSTOP);
     let folder = copy(cluster.access[0].folder(), "elsewhere");
     let mut elsewhere = stray(folder, "an1");
     elsewhere.run();
@@ -155,7 +157,7 @@ async fn an_only_access_node_hears_from_data_nodes_that_it_was_started_elsewhere
     cluster.data[0].spec_mut().join = vec![elsewhere.cluster_address(), cluster.access[0].cluster_address()];
     cluster.data[0].run();
     cluster.data[0].wait_ready();
-    cluster.access[0].signal(libc::SIGCONT);
+    cluster.access[0].signal(Signal::SIGCONT);
     // It asks whoever answers, in turn, once the newer process is gone for a moment.
     elsewhere.kill();
     assert_eq!(cluster.access[0].wait_end().code(), Some(1));

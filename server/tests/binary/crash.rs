@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Loader, Node, Sql, check_rows, sqlstate_of};
 
 /// SQLSTATEs that a client may see while a node is gone.
@@ -164,9 +166,9 @@ async fn only_ddl_that_was_never_proposed_is_said_to_be_surely_missing() {
     other.run("BEGIN; CREATE TABLE t (v int)").await;
     let followers: Vec<usize> = (0..3).filter(|position| *position != leader).collect();
     // The leader takes the proposal into its log, where it may yet win.
-    followers.iter().for_each(|follower| cluster.access[*follower].signal(libc::SIGSTOP));
+    followers.iter().for_each(|follower| cluster.access[*follower].signal(Signal::SIGSTOP));
     let ((state, message), (other_state, _)) = tokio::join!(sql.fail("COMMIT"), other.fail("COMMIT"));
-    followers.iter().for_each(|follower| cluster.access[*follower].signal(libc::SIGCONT));
+    followers.iter().for_each(|follower| cluster.access[*follower].signal(Signal::SIGCONT));
     assert_eq!([state, other_state], ["08007", "57P03"], "{message}");
     cluster.wait_ready();
     let sql = cluster.connect().await;

@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, PATIENCE, Sql, error_of, sqlstate_of};
 
 /// Dead after 2 s, and as long again for one that is only silent; the rest is for a busy machine.
@@ -95,7 +97,7 @@ async fn statements_that_need_a_dead_node_fail_soon_and_the_others_do_not_notice
 #[tokio::test]
 async fn a_node_that_hangs_is_given_up_and_comes_back() {
     let (mut cluster, sql) = three_nodes().await;
-    cluster.data[2].signal(libc::SIGSTOP);
+    cluster.data[2].signal(Signal::SIGSTOP);
     for statement in ["SELECT count(*) FROM on3", "SELECT count(*) FROM spread"] {
         let started = Instant::now();
         assert_told(&sql.client.batch_execute(statement).await.unwrap_err(), "dn3", started);
@@ -106,7 +108,7 @@ async fn a_node_that_hangs_is_given_up_and_comes_back() {
     let error = sql.client.batch_execute("INSERT INTO on3 VALUES ('2024-01-02', 3)").await.unwrap_err();
     assert_eq!(sqlstate_of(&error), "08007", "{}", error_of(&error));
     assert!(started.elapsed() < TOLD_WITHIN, "{:?}", started.elapsed());
-    cluster.data[2].signal(libc::SIGCONT);
+    cluster.data[2].signal(Signal::SIGCONT);
     let count: u64 = eventually(&sql, "SELECT count(*) FROM on3").await.parse().unwrap();
     assert!((1..=2).contains(&count), "{count}");
     assert_eq!(sql.one("SELECT count(*) FROM spread").await, "40");

@@ -4,7 +4,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 use std::time::{Duration, Instant};
 
-use crate::common::{PATIENCE, binary, run};
+use nix::sys::signal::Signal;
+
+use crate::common::{PATIENCE, binary, run, signal_child};
 
 /// Processes whose command line names `folder`.
 fn processes_of(folder: &Path) -> Vec<String> {
@@ -45,7 +47,7 @@ fn the_demo_loads_asks_and_leaves_nothing_behind() {
 
 #[test]
 fn a_demo_that_is_stopped_or_killed_leaves_no_process_behind() {
-    for (signal, cleans_up) in [(libc::SIGTERM, true), (libc::SIGKILL, false)] {
+    for (signal, cleans_up) in [(Signal::SIGTERM, true), (Signal::SIGKILL, false)] {
         let temporary = tempfile::tempdir().unwrap();
         let mut command = binary();
         command.arg("demo").env("TMPDIR", temporary.path()).stdout(Stdio::null()).stderr(Stdio::null());
@@ -55,8 +57,7 @@ fn a_demo_that_is_stopped_or_killed_leaves_no_process_behind() {
             assert!(Instant::now() < deadline, "no nodes");
             std::thread::sleep(Duration::from_millis(20));
         }
-        // SAFETY: touches no memory; the child is not waited for yet.
-        unsafe { libc::kill(demo.id() as libc::pid_t, signal) };
+        signal_child(demo.id(), signal);
         let status = demo.wait().unwrap();
         if cleans_up {
             assert_eq!(status.code(), Some(0));
@@ -86,8 +87,7 @@ fn the_next_demo_removes_the_files(temporary: &Path) {
         std::thread::sleep(Duration::from_millis(20));
     }
     assert_eq!(folders().len(), 1, "its own");
-    // SAFETY: touches no memory; the child is not waited for yet.
-    unsafe { libc::kill(demo.id() as libc::pid_t, libc::SIGTERM) };
+    signal_child(demo.id(), Signal::SIGTERM);
     assert_eq!(demo.wait().unwrap().code(), Some(0));
     assert_eq!(folders(), Vec::<PathBuf>::new());
 }

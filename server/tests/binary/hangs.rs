@@ -1,6 +1,8 @@
 //! A node whose process lives, while one of its shards or its disk hangs. Only root can freeze a disk.
 
-use std::ptr::null_mut;
+use nix::sys::ptrace;
+use nix::sys::wait::{WaitPidFlag, waitpid};
+use nix::unistd::Pid;
 
 use crate::common::{Cluster, Node, SmallDisk, Sql, until};
 
@@ -99,15 +101,16 @@ async fn until_dn2_leads_again(sql: &Sql) {
 }
 
 /// Threads of a node that stand still until this is dropped. The rest of the process runs on.
-struct StoppedThreads(Vec<libc::pid_t>);
+struct StoppedThreads(Vec<Pid>);
 
 impl StoppedThreads {
     fn of(node: &Node, name: &str) -> Self {
         let mut stopped = Self(Vec::new());
         for task in std::fs::read_dir(format!("/proc/{}/task", node.process_id())).unwrap().map(Result::unwrap) {
             if std::fs::read_to_string(task.path().join("comm")).is_ok_and(|found| found.trim() == name) {
-                let thread = task.file_name().to_string_lossy().parse().unwrap();
-                assert!(trace(libc::PTRACE_SEIZE, thread) && trace(libc::PTRACE_INTERRUPT, thread) && wait(thread));
+                let thread = Pid::from_raw(task.file_name().to_string_lossy().parse().unwrap());
+                ptrace::seize(thread, ptrace::Options::empty()).and_then(|()| ptrace::interrupt(thread)).unwrap();
+                assert!(wait(thread));
                 stopped.0.push(thread);
             }
         }
@@ -120,17 +123,11 @@ impl Drop for StoppedThreads {
     fn drop(&mut self) {
         for thread in &self.0 {
             // A thread that has died meanwhile keeps its process from ending until it was waited for.
-            assert!(trace(libc::PTRACE_DETACH, *thread) || wait(*thread) || std::thread::panicking());
+            assert!(ptrace::detach(*thread, None).is_ok() || wait(*thread) || std::thread::panicking());
         }
     }
 }
 
-fn trace(request: libc::c_uint, thread: libc::pid_t) -> bool {
-    // SAFETY: the requests of this file take neither an address nor data.
-    unsafe { libc::ptrace(request, thread, null_mut::<libc::c_void>(), null_mut::<libc::c_void>()) == 0 }
-}
-
-fn wait(thread: libc::pid_t) -> bool {
-    // SAFETY: no status is asked for, so no memory is touched.
-    unsafe { libc::waitpid(thread, null_mut(), libc::__WALL) == thread }
+fn wait(thread: Pid) -> bool {
+    waitpid(thread, Some(WaitPidFlag::__WALL)).is_ok()
 }

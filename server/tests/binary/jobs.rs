@@ -10,6 +10,8 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Node, PATIENCE, Sql, sqlstate_of};
 
 /// A hypertable of one-day chunks with a row an hour, from `days` days ago until now.
@@ -297,7 +299,7 @@ async fn the_job_of_a_killed_node_runs_elsewhere() {
     create(&sql, "m", 4).await;
     sql.run("ALTER TABLE m SET (timescaledb.compress)").await;
     // The run waits for the data node, which does not answer.
-    cluster.data[0].signal(libc::SIGSTOP);
+    cluster.data[0].signal(Signal::SIGSTOP);
     let added = sql.try_rows("SELECT add_compression_policy('m', INTERVAL '1 day')").await;
     added.unwrap_or_else(|error| panic!("{}", sqlstate_of(&error)));
     let runs_job = |node: &Node| node.log().contains("job started");
@@ -310,7 +312,7 @@ async fn the_job_of_a_killed_node_runs_elsewhere() {
         tokio::time::sleep(Duration::from_millis(10)).await;
     };
     cluster.access[runner].kill();
-    cluster.data[0].signal(libc::SIGCONT);
+    cluster.data[0].signal(Signal::SIGCONT);
     let sql = cluster.access[(runner + 1) % 3].connect().await;
     wait_for(&sql, "SELECT total_successes = 1 FROM timescaledb_information.job_stats").await;
     assert_eq!(sql.one("SELECT total_runs FROM timescaledb_information.job_stats").await, "2");

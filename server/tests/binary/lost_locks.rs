@@ -1,5 +1,7 @@
 //! Locks on keys and rows whose chunk gets a new primary while their transaction commits (R21).
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Sql, meridian, sqlstate_of};
 
 fn cluster_with_two_copies() -> Cluster {
@@ -55,7 +57,7 @@ async fn locks_outlast_their_primary_until_the_decision() {
     let position = |name: &str| cluster.data.iter().position(|node| node.name() == name).unwrap();
     let (stopped, restarted) = (position(&child_primary), position(&parent_primary));
 
-    cluster.data[stopped].signal(libc::SIGSTOP);
+    cluster.data[stopped].signal(Signal::SIGSTOP);
     let insert = format!("INSERT INTO {child} VALUES (3)");
     let others = async {
         // A commit that has only just begun notices the loss by itself.
@@ -74,7 +76,7 @@ async fn locks_outlast_their_primary_until_the_decision() {
     };
     let (referred, locked, inserted, (updated, (deleted, deleted_too))) =
         tokio::join!(state(&referrer, "COMMIT"), state(&locker, "COMMIT"), state(&alone, &insert), others);
-    cluster.data[stopped].signal(libc::SIGCONT);
+    cluster.data[stopped].signal(Signal::SIGCONT);
 
     for (own, other, refused) in [(referred, deleted, "23503"), (locked, updated, "55P03")] {
         assert!(own == "40001" || (own.as_str(), other.as_str()) == ("done", refused), "{own}, {other}");

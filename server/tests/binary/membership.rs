@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Node, NodeSpec, PATIENCE, meridian, snapshot, sqlstate_of};
 
 fn status(cluster: &Cluster) -> serde_json::Value {
@@ -82,12 +84,12 @@ async fn an_access_node_that_missed_its_removal_hears_of_it_from_whoever_answers
     // A learner; and a voter that was told of no peers, since it was the first one.
     for name in ["an4", "an1"] {
         let position = cluster.access.iter().position(|node| node.name() == name).unwrap();
-        cluster.access[position].signal(libc::SIGSTOP);
+        cluster.access[position].signal(Signal::SIGSTOP);
         remove(&cluster, name);
         // Whom it took for the leader is gone, too.
         let leader = cluster.leader();
         cluster.access[leader].kill();
-        cluster.access[position].signal(libc::SIGCONT);
+        cluster.access[position].signal(Signal::SIGCONT);
         assert_ends_as_removed(&mut cluster.access[position]);
         cluster.access[leader].run();
         cluster.access[leader].wait_ready();

@@ -4,6 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Node, NodeSpec, Sql, run, until};
 
 const OLDER: &str = "the catalog of the access nodes is older than one that this data node has seen";
@@ -37,9 +39,9 @@ fn swap(one: &Path, other: &Path) {
 async fn with_older_copy() -> (Cluster, PathBuf) {
     let cluster = Cluster::start(1, 1);
     first_row(cluster.connect().await).await;
-    cluster.access[0].signal(libc::SIGSTOP);
+    cluster.access[0].signal(Signal::SIGSTOP);
     let older = copy(cluster.access[0].folder());
-    cluster.access[0].signal(libc::SIGCONT);
+    cluster.access[0].signal(Signal::SIGCONT);
     cluster.connect().await.run(LATER_ROWS).await;
     (cluster, older)
 }

@@ -1,5 +1,6 @@
 //! Sessions on different access nodes see, signal and lock out one another.
 
+use nix::sys::signal::Signal;
 use tokio_postgres::NoTls;
 
 use crate::common::{Cluster, Sql, sqlstate_of};
@@ -118,10 +119,10 @@ async fn a_silent_node_loses_its_locks_and_their_sessions() {
     cluster.wait_voters(3);
     let (here, there) = pair(&cluster).await;
     there.run("SELECT pg_advisory_lock(1)").await;
-    cluster.access[1].signal(libc::SIGSTOP);
+    cluster.access[1].signal(Signal::SIGSTOP);
     assert_eq!(here.one("SELECT pg_try_advisory_lock(1)").await, "f");
     here.run("SELECT pg_advisory_lock(1)").await;
-    cluster.access[1].signal(libc::SIGCONT);
+    cluster.access[1].signal(Signal::SIGCONT);
     assert_ne!(there.fail("SELECT pg_sleep(20)").await.0, "57014");
     here.wait_for("SELECT pid = pg_backend_pid() FROM pg_locks", &["t"]).await;
 }

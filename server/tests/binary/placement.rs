@@ -4,6 +4,8 @@
 // covers function: move_chunk, copy_chunk, cleanup_copy_chunk_operation
 // covers view: timescaledb_experimental.chunk_replication_status, timescaledb_information.data_nodes
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Node, NodeSpec, Output, Sql, meridian};
 use crate::damage::{files, flip_bit};
 
@@ -93,7 +95,7 @@ async fn chunks_are_moved_copied_and_detached_by_hand() {
     let (sql, other) = (fill(&cluster, 1).await, cluster.connect().await);
     let chunk = chunk_on(&sql, "dn1").await;
     let move_it = format!("CALL timescaledb_experimental.move_chunk('{chunk}', 'dn1', 'dn2', 'mine')");
-    cluster.data[1].signal(libc::SIGSTOP);
+    cluster.data[1].signal(Signal::SIGSTOP);
     let meddle = async {
         let moves = "SELECT reason, state, from_nodes, to_nodes, operation_id FROM meridian_information.moves";
         other.wait_for(moves, &["manual|running|{dn1}|{dn2}|mine"]).await;
@@ -101,7 +103,7 @@ async fn chunks_are_moved_copied_and_detached_by_hand() {
         other.run("CALL timescaledb_experimental.cleanup_copy_chunk_operation('mine')").await;
     };
     assert_eq!(tokio::join!(sql.fail(&move_it), meddle).0.0, "55000");
-    cluster.data[1].signal(libc::SIGCONT);
+    cluster.data[1].signal(Signal::SIGCONT);
 
     sql.run(&move_it).await;
     settle(&sql).await;

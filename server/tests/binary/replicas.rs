@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use futures::future::join_all;
+use nix::sys::signal::Signal;
 
 use crate::common::{Cluster, Loader, Node, NodeSpec, Port, Proxy, Sql, check_rows, snapshot, until};
 use crate::damage::{files, flip_bit};
@@ -92,11 +93,11 @@ async fn writes_and_reads_go_on_when_a_node_is_killed_or_hangs() {
     until_whole(&sql).await;
 
     let hanging = &cluster.data[(killed + 1) % 3];
-    hanging.signal(libc::SIGSTOP);
+    hanging.signal(Signal::SIGSTOP);
     let (found, updated) = tokio::join!(read(), sql.rows("UPDATE still SET v = v RETURNING v"));
     assert_eq!((found, updated.len()), (answers, 500), "sent to the hanging node");
     loader.wait_acknowledged(10).await;
-    hanging.signal(libc::SIGCONT);
+    hanging.signal(Signal::SIGCONT);
     until_whole(&sql).await;
 
     let outcomes = loader.stop().await;
@@ -247,11 +248,11 @@ async fn a_leader_that_stood_still_counts_only_dead_nodes_as_dead() {
     let deaths = |cluster: &Cluster| cluster.access[0].log().matches("state=\"dead\"").count();
     let before = deaths(&cluster);
 
-    cluster.access[0].signal(libc::SIGSTOP);
+    cluster.access[0].signal(Signal::SIGSTOP);
     cluster.data[1].kill();
     // The length of the pause is the fault.
     tokio::time::sleep(meridian_meta::leader::DEAD_AFTER * 2).await;
-    cluster.access[0].signal(libc::SIGCONT);
+    cluster.access[0].signal(Signal::SIGCONT);
     sql.wait_for("SELECT node_name FROM meridian_information.nodes WHERE state = 'down'", &["dn2"]).await;
     assert_eq!(deaths(&cluster) - before, 1);
 }

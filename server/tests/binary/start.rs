@@ -3,7 +3,9 @@
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use crate::common::{Cluster, Node, PATIENCE, Port, Sql, binary, run};
+use nix::sys::signal::Signal;
+
+use crate::common::{Cluster, Node, PATIENCE, Port, Sql, binary, run, signal_child};
 
 /// psql against a node; a machine without psql fails the test.
 fn psql(port: u16, sql: &str) -> crate::common::Output {
@@ -32,8 +34,7 @@ fn the_embedded_default_says_what_it_started_and_psql_connects() {
         text = std::fs::read_to_string(folder.path().join("stdout")).unwrap();
     }
     let answer = psql(sql.number(), "SELECT current_user, current_database(), 40 + 2");
-    // SAFETY: touches no memory; the child is not waited for yet.
-    unsafe { libc::kill(child.id() as libc::pid_t, libc::SIGINT) };
+    signal_child(child.id(), Signal::SIGINT);
     let status = child.wait().unwrap();
     assert!(text.contains(&expected), "{text}");
     for word in ["one access node", "one data node", "trust", "./meridian-data", "superuser"] {
@@ -79,7 +80,7 @@ async fn a_stop_waits_for_the_answer_of_a_running_statement() {
     let rows = "1\n".repeat(50_000);
     let copying = tokio::spawn(async move { sql.copy("COPY t FROM STDIN", &rows).await });
     tokio::time::sleep(Duration::from_millis(50)).await;
-    node.signal(libc::SIGTERM);
+    node.signal(Signal::SIGTERM);
     let copied = copying.await.unwrap();
     assert_eq!(node.wait_end().code(), Some(0));
     node.run();
@@ -98,10 +99,10 @@ async fn a_second_signal_ends_the_process_at_once() {
     sql.run("CREATE TABLE t (v int)").await;
     sql.run("BEGIN").await;
     sql.run("INSERT INTO t VALUES (1)").await;
-    node.signal(libc::SIGTERM);
+    node.signal(Signal::SIGTERM);
     tokio::time::sleep(Duration::from_millis(100)).await;
     if node.is_running() {
-        node.signal(libc::SIGTERM);
+        node.signal(Signal::SIGTERM);
     }
     let started = Instant::now();
     node.wait_end();

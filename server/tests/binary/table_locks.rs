@@ -6,6 +6,7 @@ use futures::FutureExt;
 use futures::future::{LocalBoxFuture, join_all};
 use meridian_client::Client;
 use meridian_client::arrow::array::{Int64Array, RecordBatch};
+use nix::sys::signal::Signal;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
 use crate::common::{Cluster, Node, Postgres, Sql, sqlstate_of};
@@ -241,10 +242,10 @@ async fn a_silent_access_node_neither_keeps_its_locks_nor_writes_past_those_of_o
     writer.run("BEGIN").await;
     writer.client.execute("INSERT INTO t VALUES ($1)", &[&1_i64]).await.unwrap();
     locker.run("BEGIN; LOCK u").await;
-    silent.signal(libc::SIGSTOP);
+    silent.signal(Signal::SIGSTOP);
     sql.run(TRIGGER).await;
     sql.run("INSERT INTO u VALUES (1)").await;
-    silent.signal(libc::SIGCONT);
+    silent.signal(Signal::SIGCONT);
     assert_eq!(answer(&writer, "COMMIT").await, "40001");
     assert!(locker.try_rows("INSERT INTO u VALUES (2); COMMIT").await.is_err());
     silent.connect().await.run("INSERT INTO t VALUES (3)").await;

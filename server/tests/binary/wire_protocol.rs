@@ -5,6 +5,8 @@ use std::io::{Read, Write};
 use std::net::{Shutdown, SocketAddr, TcpStream};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+
 use crate::common::{Cluster, Node};
 
 /// Longest wait for an answer. Far above any real one, so that a test fails rather than hangs.
@@ -822,7 +824,7 @@ fn idle_clients_are_told_of_a_shutdown() {
     let mut node = Node::start();
     let mut client = Client::connect(address_of(&node));
     assert_eq!(client.value("SELECT 1"), "1");
-    node.signal(libc::SIGTERM);
+    node.signal(Signal::SIGTERM);
     let error = client.read();
     assert_eq!(error.field(b'C').as_deref(), Some("57P01"));
     assert_eq!(error.field(b'M').as_deref(), Some("terminating connection due to administrator command"));

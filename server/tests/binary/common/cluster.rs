@@ -2,6 +2,8 @@
 
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+
 use super::node::{Node, NodeSpec};
 use super::{PATIENCE, SmallDisk, Sql, meridian};
 
@@ -115,7 +117,7 @@ impl Cluster {
 
     /// `kill -9` for all, at once as far as one process can.
     pub fn kill_all(&mut self) {
-        self.nodes().for_each(|node| node.signal(libc::SIGKILL));
+        self.nodes().for_each(|node| node.signal(Signal::SIGKILL));
         self.nodes().for_each(Node::kill);
     }
 

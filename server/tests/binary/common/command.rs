@@ -1,7 +1,12 @@
 //! Running the binary and other programs to their end.
 
+use std::os::unix::process::CommandExt;
 use std::process::{Command, Stdio};
 use std::time::{Duration, Instant};
+
+use nix::sys::prctl::set_pdeathsig;
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 
 /// What a program said and how it ended.
 #[derive(Debug)]
@@ -63,8 +68,7 @@ pub fn run(mut command: Command) -> Output {
                 return;
             }
         }
-        // SAFETY: touches no memory. The child is not waited for yet, so the id is still its own.
-        unsafe { libc::kill(id as libc::pid_t, libc::SIGKILL) };
+        signal_child(id, Signal::SIGKILL);
     });
     let output = child.wait_with_output().expect("its output");
     drop(sender);
@@ -74,4 +78,16 @@ pub fn run(mut command: Command) -> Output {
         stdout: String::from_utf8_lossy(&output.stdout).into_owned(),
         stderr: String::from_utf8_lossy(&output.stderr).into_owned(),
     }
+}
+
+/// Sends a signal to a child that was not waited for yet, so that the id is still its own.
+pub fn signal_child(id: u32, signal: Signal) {
+    // An error means that the child has ended.
+    let _ = kill(Pid::from_raw(id.cast_signed()), signal);
+}
+
+/// Lets the kernel send the signal when the test ends, so that a test that is killed leaves nothing behind.
+pub fn signal_at_end(command: &mut Command, signal: Signal) {
+    // SAFETY: one system call between fork and exec.
+    unsafe { command.pre_exec(move || Ok(set_pdeathsig(signal)?)) };
 }

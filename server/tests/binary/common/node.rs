@@ -2,12 +2,15 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::time::{Duration, Instant};
 
+use nix::sys::signal::Signal;
+
 use super::command::binary;
+use super::command::{signal_at_end, signal_child};
 use super::ports::Port;
 use super::sql::Sql;
 use super::{Output, PATIENCE};
@@ -129,13 +132,7 @@ impl Node {
         assert!(self.child.is_none(), "{} runs already", self.name());
         let log = std::fs::File::options().create(true).append(true).open(&self.log).expect("a log file");
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(log);
-        // SAFETY: one system call between fork and exec. A test that is killed leaves no node behind.
-        unsafe {
-            command.pre_exec(|| {
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-                Ok(())
-            });
-        }
+        signal_at_end(&mut command, Signal::SIGKILL);
         let mut child = command.spawn().expect("the binary starts");
         let mut line = String::new();
         let stdout = child.stdout.take().expect("a pipe");
@@ -207,15 +204,14 @@ impl Node {
         std::fs::write(format!("/proc/{}/clear_refs", self.process_id()), "5").expect("a process of ours");
     }
 
-    pub fn signal(&self, signal: libc::c_int) {
-        // SAFETY: touches no memory. The child is not waited for yet, so the id is still its own.
-        unsafe { libc::kill(self.process_id() as libc::pid_t, signal) };
+    pub fn signal(&self, signal: Signal) {
+        signal_child(self.process_id(), signal);
     }
 
     /// SIGTERM; answers the exit code.
     #[track_caller]
     pub fn stop(&mut self) -> Option<i32> {
-        self.signal(libc::SIGTERM);
+        self.signal(Signal::SIGTERM);
         self.wait_end().code()
     }
 
@@ -226,7 +222,7 @@ impl Node {
         let mut child = self.child.take().expect("a running node");
         loop {
             if let Ok(Some(status)) = child.try_wait() {
-                assert_ne!(status.signal(), Some(libc::SIGABRT), "it aborted:\n{}", self.log());
+                assert_ne!(status.signal(), Some(Signal::SIGABRT as i32), "it aborted:\n{}", self.log());
                 return status;
             }
             if Instant::now() > deadline {

@@ -5,6 +5,10 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
+use nix::sys::signal::Signal;
+use nix::unistd::geteuid;
+
+use super::command::{signal_at_end, signal_child};
 use super::ports::Port;
 use super::sql::Sql;
 
@@ -23,7 +27,7 @@ impl Postgres {
     /// Starts a server with a superuser `meridian`, texts ordered by their bytes.
     pub fn start() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        if is_root() {
+        if geteuid().is_root() {
             chown(folder.path(), Some(NOBODY), Some(NOBODY)).expect("root may give files away");
         }
         let data = folder.path().join("data");
@@ -36,13 +40,7 @@ impl Postgres {
         let mut server = program("postgres", folder.path());
         server.arg("-D").arg(&data).arg("-k").arg(folder.path());
         server.args(["-p", &port.number().to_string(), "-c", "listen_addresses=127.0.0.1", "-c", "fsync=off"]);
-        // SAFETY: one system call between fork and exec. A test that is killed leaves no server behind.
-        unsafe {
-            server.pre_exec(|| {
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGQUIT);
-                Ok(())
-            });
-        }
+        signal_at_end(&mut server, Signal::SIGQUIT);
         let child = server.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("PostgreSQL 15 (.ci/setup)");
         Self { port, child, _folder: folder }
     }
@@ -57,11 +55,6 @@ impl Postgres {
     }
 }
 
-fn is_root() -> bool {
-    // SAFETY: reads a number of this process.
-    unsafe { libc::geteuid() == 0 }
-}
-
 fn program(name: &str, folder: &Path) -> Command {
     unprivileged(&format!("{PROGRAMS}/{name}"), folder)
 }
@@ -70,7 +63,7 @@ fn program(name: &str, folder: &Path) -> Command {
 pub fn unprivileged(path: &str, folder: &Path) -> Command {
     let mut command = Command::new(path);
     command.stdin(Stdio::null()).current_dir(folder).env_remove("PGDATA").env("TZ", "UTC");
-    if is_root() {
+    if geteuid().is_root() {
         command.uid(NOBODY).gid(NOBODY);
     }
     command
@@ -78,8 +71,7 @@ pub fn unprivileged(path: &str, folder: &Path) -> Command {
 
 impl Drop for Postgres {
     fn drop(&mut self) {
-        // SAFETY: touches no memory. The child is not waited for yet, so the id is still its own.
-        unsafe { libc::kill(self.child.id() as libc::pid_t, libc::SIGQUIT) };
+        signal_child(self.child.id(), Signal::SIGQUIT);
         let _ = self.child.wait();
     }
 }

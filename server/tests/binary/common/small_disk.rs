@@ -8,6 +8,11 @@ use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
 use std::time::Duration;
 
+use nix::sys::signal::Signal;
+use nix::unistd::geteuid;
+
+use super::command::signal_at_end;
+
 /// Of the last writes that fill the disk.
 const BLOCK_BYTES: usize = 4096;
 
@@ -28,8 +33,7 @@ impl SmallDisk {
         let folder = tempfile::tempdir().expect("a folder");
         let mount_point = folder.path().join("disk");
         fs::create_dir(&mount_point).expect("a mount point");
-        // SAFETY: only asks who this process is.
-        let is_root = unsafe { libc::geteuid() } == 0;
+        let is_root = geteuid().is_root();
         let (image, at) = (folder.path().join("image"), mount_point.display());
         let mount = if is_root {
             let image = image.display();
@@ -45,13 +49,7 @@ impl SmallDisk {
             &format!("PATH=$PATH:/sbin:/usr/sbin; {mount} && echo ready && exec sleep infinity"),
         ]);
         command.stdin(Stdio::null()).stdout(Stdio::piped());
-        // SAFETY: one system call between fork and exec. A test that is killed leaves nothing behind.
-        unsafe {
-            command.pre_exec(|| {
-                libc::prctl(libc::PR_SET_PDEATHSIG, libc::SIGKILL);
-                Ok(())
-            });
-        }
+        signal_at_end(&mut command, Signal::SIGKILL);
         let mut holder = command.spawn().expect("unshare");
         assert_eq!(first_line(&mut holder), "ready\n", "a small file system could not be mounted");
         Self { holder, is_root, mount_point, _folder: folder }
