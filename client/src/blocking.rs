@@ -7,6 +7,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use futures::StreamExt;
+use meridian_proto::sqlstate::SYSTEM_ERROR;
 use tokio::runtime::{Builder, Runtime};
 
 use crate::{Error, Options, Parameter, Report, Result, Row, WriterOptions};
@@ -36,7 +37,8 @@ impl<T> Blocking<T> {
 impl Client {
     pub fn connect(options: impl Into<Options>) -> Result<Self> {
         let runtime = Builder::new_multi_thread().worker_threads(1).thread_name("meridian-client").enable_all().build();
-        let runtime = runtime.map_err(|error| Error::new("58000", format!("could not start a thread: {error}")))?;
+        let runtime =
+            runtime.map_err(|error| Error::new(SYSTEM_ERROR, format!("could not start a thread: {error}")))?;
         Ok(Self { inner: runtime.block_on(crate::Client::connect(options))?, runtime: Arc::new(runtime) })
     }
 

@@ -5,9 +5,10 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use bytes::Bytes;
+use meridian_proto::sqlstate::SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION;
 
 use crate::endpoints::{Endpoints, Retry, Stub};
-use crate::error::{Error, NOT_CONNECTED, Result};
+use crate::error::{Error, Result};
 use crate::options::{Options, WriterOptions};
 use crate::row::Parameter;
 use crate::rows::Rows;
@@ -42,7 +43,9 @@ impl Client {
         probe.endpoints.retry_for = Duration::ZERO;
         match probe.prepare("").await {
             Ok(_) => Ok(client),
-            Err(error) if error.is_outcome_unknown() => Err(Error::new(NOT_CONNECTED, error.message)),
+            Err(error) if error.is_outcome_unknown() => {
+                Err(Error::new(SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, error.message))
+            }
             Err(error) => Err(error),
         }
     }

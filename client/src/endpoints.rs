@@ -6,6 +6,9 @@ use std::time::{Duration, SystemTime};
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use meridian_proto::sqlstate::{
+    ADMIN_SHUTDOWN, INVALID_PARAMETER_VALUE, OUT_OF_MEMORY, PROGRAM_LIMIT_EXCEEDED, TRANSACTION_RESOLUTION_UNKNOWN,
+};
 use tokio::time::{Instant, sleep, timeout_at};
 use tonic::metadata::AsciiMetadataValue;
 use tonic::transport::{Channel, Endpoint, Uri};
@@ -13,7 +16,7 @@ use tonic::{Request, Response};
 use tower::{BoxError, service_fn};
 use tracing::debug;
 
-use crate::error::{Error, INVALID_ARGUMENT, OUTCOME_UNKNOWN, Result};
+use crate::error::{Error, Result};
 use crate::options::{Options, RETRY_MAX};
 use crate::tls::{self, CONNECT_TIMEOUT};
 use crate::v1::database_client::DatabaseClient;
@@ -93,7 +96,7 @@ impl Endpoints {
             }
             if !retry.allows(&error) || !backoff.pause(expiry).await {
                 return Err(if may_be_applied {
-                    Error { sqlstate: OUTCOME_UNKNOWN.to_owned(), ..error }
+                    Error { sqlstate: TRANSACTION_RESOLUTION_UNKNOWN.to_owned(), ..error }
                 } else {
                     error
                 });
@@ -113,7 +116,7 @@ impl Retry {
     fn allows(self, error: &Error) -> bool {
         error.is_transient()
             || (self == Self::Idempotent
-                && (error.is_outcome_unknown() || matches!(&*error.sqlstate, "53200" | "57P01")))
+                && (error.is_outcome_unknown() || matches!(&*error.sqlstate, OUT_OF_MEMORY | ADMIN_SHUTDOWN)))
     }
 }
 
@@ -159,7 +162,7 @@ pub(crate) async fn until<T>(expiry: Option<Instant>, work: impl Future<Output =
 fn check_size(bytes: usize) -> Result<()> {
     if bytes > MESSAGE_BYTES_MAX {
         return Err(Error::new(
-            "54000",
+            PROGRAM_LIMIT_EXCEEDED,
             format!("a message of {bytes} bytes exceeds the limit of {MESSAGE_BYTES_MAX}"),
         ));
     }
@@ -168,9 +171,12 @@ fn check_size(bytes: usize) -> Result<()> {
 
 fn stub(url: &str, options: &Options) -> Result<Stub> {
     if url.contains('@') {
-        return Err(Error::new(INVALID_ARGUMENT, "credentials belong in `Options::credentials`, not in the URL"));
+        return Err(Error::new(
+            INVALID_PARAMETER_VALUE,
+            "credentials belong in `Options::credentials`, not in the URL",
+        ));
     }
-    let invalid = |error: BoxError| Error::new(INVALID_ARGUMENT, format!("cannot use \"{url}\": {error}"));
+    let invalid = |error: BoxError| Error::new(INVALID_PARAMETER_VALUE, format!("cannot use \"{url}\": {error}"));
     // A single row of a result may have any size.
     Ok(DatabaseClient::new(channel(url, options).map_err(invalid)?).max_decoding_message_size(usize::MAX))
 }

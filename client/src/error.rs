@@ -1,16 +1,17 @@
 //! Errors of the SDK. Each has an SQLSTATE, whether it arose in the server, on the way, or in the client.
 
 use arrow::error::ArrowError;
+use meridian_proto::sqlstate::{
+    CANNOT_CONNECT_NOW, DATA_EXCEPTION, DEADLOCK_DETECTED, SERIALIZATION_FAILURE,
+    SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION,
+    TOO_MANY_CONNECTIONS, TRANSACTION_RESOLUTION_UNKNOWN,
+};
 use prost::Message;
 use tonic::{Code, ConnectError, Status};
 
 use crate::v1::{ERROR_TRAILER, ErrorReport};
 
 pub type Result<T, E = Error> = std::result::Result<T, E>;
-
-pub(crate) const NOT_CONNECTED: &str = "08001";
-pub(crate) const OUTCOME_UNKNOWN: &str = "08007";
-pub(crate) const INVALID_ARGUMENT: &str = "22023";
 
 /// An error with PostgreSQL's fields.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -31,19 +32,26 @@ impl Error {
 
     /// The server may have committed just before the deadline, so the outcome is unknown.
     pub(crate) fn deadline() -> Self {
-        Self::new(OUTCOME_UNKNOWN, "the deadline of the call has passed")
+        Self::new(TRANSACTION_RESOLUTION_UNKNOWN, "the deadline of the call has passed")
     }
 
     /// Whether the call changed nothing, and may succeed later or at another access node.
     #[must_use]
     pub fn is_transient(&self) -> bool {
-        matches!(self.sqlstate.as_str(), NOT_CONNECTED | "40001" | "40P01" | "53300" | "57P03")
+        matches!(
+            self.sqlstate.as_str(),
+            SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION
+                | SERIALIZATION_FAILURE
+                | DEADLOCK_DETECTED
+                | TOO_MANY_CONNECTIONS
+                | CANNOT_CONNECT_NOW
+        )
     }
 
     /// Whether the call may have been applied all the same.
     #[must_use]
     pub fn is_outcome_unknown(&self) -> bool {
-        self.sqlstate == OUTCOME_UNKNOWN
+        self.sqlstate == TRANSACTION_RESOLUTION_UNKNOWN
     }
 }
 
@@ -55,7 +63,7 @@ impl From<ErrorReport> for Error {
 
 impl From<ArrowError> for Error {
     fn from(error: ArrowError) -> Self {
-        Self::new("22000", error.to_string())
+        Self::new(DATA_EXCEPTION, error.to_string())
     }
 }
 
@@ -68,11 +76,14 @@ impl From<Status> for Error {
         let causes = || std::iter::successors(std::error::Error::source(&status), |cause| cause.source());
         let reason = causes().last().map_or_else(|| status.message().to_owned(), ToString::to_string);
         if causes().any(|cause| cause.is::<ConnectError>()) {
-            return Self::new(NOT_CONNECTED, format!("could not connect: {reason}"));
+            return Self::new(SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, format!("could not connect: {reason}"));
         }
         match status.code() {
-            Code::Unimplemented => Self::new("08004", "the server does not offer this call of meridian.v1.Database"),
-            _ => Self::new(OUTCOME_UNKNOWN, format!("the call was interrupted: {reason}")),
+            Code::Unimplemented => Self::new(
+                SQLSERVER_REJECTED_ESTABLISHMENT_OF_SQLCONNECTION,
+                "the server does not offer this call of meridian.v1.Database",
+            ),
+            _ => Self::new(TRANSACTION_RESOLUTION_UNKNOWN, format!("the call was interrupted: {reason}")),
         }
     }
 }

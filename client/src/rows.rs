@@ -9,11 +9,12 @@ use arrow::compute::concat_batches;
 use arrow::datatypes::SchemaRef;
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
+use meridian_proto::sqlstate::TRANSACTION_RESOLUTION_UNKNOWN;
 use tokio::time::Instant;
 use tonic::Streaming;
 
 use crate::endpoints::until;
-use crate::error::{Error, OUTCOME_UNKNOWN, Result};
+use crate::error::{Error, Result};
 use crate::v1::query_response::Part;
 use crate::v1::{QueryResponse, decode_batch};
 
@@ -95,5 +96,5 @@ async fn next_part(responses: &mut Streaming<QueryResponse>) -> Result<Part> {
 }
 
 fn incomplete() -> Error {
-    Error::new(OUTCOME_UNKNOWN, "the result is incomplete")
+    Error::new(TRANSACTION_RESOLUTION_UNKNOWN, "the result is incomplete")
 }

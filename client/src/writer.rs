@@ -8,6 +8,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use arrow::array::{ArrayRef, AsArray, RecordBatch};
 use arrow::compute::{concat_batches, take};
 use arrow::datatypes::DataType;
+use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, PROGRAM_LIMIT_EXCEEDED, QUERY_CANCELED};
 use tokio::sync::Notify;
 use tokio::time::{Instant, timeout_at};
 use tracing::warn;
@@ -89,7 +90,7 @@ impl Writer {
         let mut state = self.0.lock();
         state.check()?;
         if !state.queue.has_room() {
-            return Err(Error::new("53000", "the queue of the writer is full"));
+            return Err(Error::new(INSUFFICIENT_RESOURCES, "the queue of the writer is full"));
         }
         if state.queue.push_row(row) {
             self.0.changed.notify_waiters();
@@ -118,7 +119,7 @@ impl Writer {
     /// Stops after the batches in flight. Returns the last report and all unacknowledged rows. These rows are not in
     /// the table, unless a flush fails with an [unknown outcome](Error::is_outcome_unknown).
     pub async fn abort(&mut self) -> (Report, Vec<RecordBatch>) {
-        self.0.lock().failure.get_or_insert_with(|| Error::new("57014", "the writer was aborted"));
+        self.0.lock().failure.get_or_insert_with(|| Error::new(QUERY_CANCELED, "the writer was aborted"));
         self.0.when(|state| state.in_flight == 0, |state| (state.take_report(), state.queue.take_all())).await
     }
 }
@@ -220,7 +221,10 @@ impl Drop for Shared {
 impl State {
     fn check(&self) -> Result<()> {
         if self.report.rejected.len() >= REJECTED_MAX {
-            return Err(Error::new("54000", "too many rejected rows wait to be reported: flush the writer"));
+            return Err(Error::new(
+                PROGRAM_LIMIT_EXCEEDED,
+                "too many rejected rows wait to be reported: flush the writer",
+            ));
         }
         self.failure.clone().map_or(Ok(()), Err)
     }

@@ -19,6 +19,7 @@ use futures::FutureExt;
 use futures::future::LocalBoxFuture;
 use glommio::{Latency, LocalExecutorBuilder, Placement, Shares, TaskQueueHandle};
 use meridian_engine::pace;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::{Refusal, ShardId};
 use nix::sched::{CpuSet, sched_getaffinity};
 use nix::time::ClockId;
@@ -455,7 +456,7 @@ fn panicked(shard: ShardId, lane: Lane, panic: &(dyn Any + Send)) -> Refusal {
 fn lost(lane: Lane, reason: String) -> Refusal {
     match lane {
         Lane::Write | Lane::Replication => Refusal::OutcomeUnknown(reason),
-        Lane::Scan | Lane::Control => Refusal::Statement { sqlstate: "XX000".to_owned(), message: reason },
+        Lane::Scan | Lane::Control => Refusal::Statement { sqlstate: INTERNAL_ERROR.to_owned(), message: reason },
     }
 }
 

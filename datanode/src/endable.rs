@@ -6,6 +6,7 @@ use std::pin::pin;
 use futures::future::abortable;
 use meridian_fragment::{Account, Endable, charged};
 use meridian_proto::Refusal;
+use meridian_proto::sqlstate::OUT_OF_MEMORY;
 
 /// Runs a scan on its shard. `statement` is the account of a statement in this process, which is ended as a whole.
 pub(crate) async fn endable<T>(
@@ -16,6 +17,6 @@ pub(crate) async fn endable<T>(
     let own = statement.is_none().then(|| Endable::new(move || handle.abort()));
     let account = statement.as_ref().or(own.as_ref().map(Endable::account));
     let mut scan = pin!(scan);
-    let ended = |_| Refusal::Statement { sqlstate: "53200".to_owned(), message: Endable::REASON.to_owned() };
+    let ended = |_| Refusal::Statement { sqlstate: OUT_OF_MEMORY.to_owned(), message: Endable::REASON.to_owned() };
     poll_fn(|context| charged(account, || scan.as_mut().poll(context))).await.map_err(ended)?
 }

@@ -3,9 +3,7 @@
 use datafusion::error::DataFusionError;
 use meridian_hyperfunctions::failures::failure_of;
 use meridian_proto::Refusal;
-
-const OUT_OF_MEMORY: &str = "53200";
-const INTERNAL_ERROR: &str = "XX000";
+use meridian_proto::sqlstate::{INTERNAL_ERROR, OUT_OF_MEMORY};
 
 /// The refusal for a failed fragment. A refusal that a plan wrapped in its error is returned unchanged.
 #[must_use]

@@ -3,6 +3,7 @@
 use meridian_client::cluster::{Maintained, Maintenance};
 use meridian_engine::{CompressOutcome, CompressionOrder, DecompressOutcome, OrderBy, Shard};
 use meridian_proto::catalog::{Hypertable, Table};
+use meridian_proto::sqlstate::FEATURE_NOT_SUPPORTED;
 use meridian_proto::{ChunkId, ColumnId, Refusal, wire};
 
 use crate::request::ChunkRef;
@@ -22,7 +23,10 @@ impl Rewrite {
         let order = table.hypertable().and_then(|hypertable| order_of(table, hypertable));
         // A compressed chunk can be decompressed even if compression was disabled since.
         if order.is_none() && maintenance != Maintenance::Decompress {
-            return Err(Refusal::catalog("0A000", format!("compression not enabled on \"{}\"", table.name)));
+            return Err(Refusal::catalog(
+                FEATURE_NOT_SUPPORTED,
+                format!("compression not enabled on \"{}\"", table.name),
+            ));
         }
         Ok(Self { maintenance, chunk, order })
     }

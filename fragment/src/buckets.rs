@@ -27,6 +27,7 @@ use datafusion::physical_plan::{DisplayAs, DisplayFormatType, ExecutionPlan, Pla
 use datafusion::scalar::ScalarValue;
 use futures::{StreamExt, stream};
 use meridian_hyperfunctions::failures::refusal;
+use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 use meridian_proto::time::BUCKET_ORIGIN_US;
 
 use crate::bound::{self, Bound, exact_bound_of};
@@ -601,5 +602,5 @@ impl ExecutionPlan for BucketAggregateExec {
 }
 
 fn overflow() -> DataFusionError {
-    refusal("22003", "numeric field overflow")
+    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
 }

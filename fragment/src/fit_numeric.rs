@@ -9,6 +9,7 @@ use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_hyperfunctions::failures::refusal;
 use meridian_proto::numeric::{Numeric, decode, round};
+use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 /// Rounds its first argument to the type of its second, whose scale must not be negative.
 pub static FIT_NUMERIC: LazyLock<Arc<ScalarUDF>> =
@@ -38,7 +39,9 @@ impl ScalarUDFImpl for FitNumeric {
             return internal_err!("fit_numeric takes a numeric and a decimal");
         };
         let values = values.to_array(args.number_rows)?;
-        let fitted = |bytes| fit(bytes, precision, scale).ok_or_else(|| refusal("22003", "numeric field overflow"));
+        let fitted = |bytes| {
+            fit(bytes, precision, scale).ok_or_else(|| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow"))
+        };
         let decimals = as_large_binary_array(&values)?.iter().map(|value| value.map(fitted).transpose());
         let decimals = decimals.collect::<Result<Decimal128Array>>()?;
         Ok(ColumnarValue::Array(Arc::new(decimals.with_precision_and_scale(precision, scale)?)))

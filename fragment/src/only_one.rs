@@ -11,6 +11,7 @@ use datafusion::logical_expr::{
 };
 use meridian_hyperfunctions::failures::refusal;
 use meridian_hyperfunctions::properties::Properties;
+use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 
 pub(crate) static ONLY_ONE: LazyLock<Arc<ScalarUDF>> =
     LazyLock::new(|| Arc::new(ScalarUDF::from(OnlyOne { signature: Signature::any(1, Volatility::Immutable) })));
@@ -73,7 +74,7 @@ pub fn only_values(lists: &ArrayRef) -> Result<ArrayRef> {
         _ if lists.is_null(row) => Ok(None),
         0 => Ok(None),
         1 => Ok(u32::try_from(lists.value_offsets()[row]).ok()),
-        _ => Err(refusal("21000", "more than one row returned by a subquery used as an expression")),
+        _ => Err(refusal(CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression")),
     };
     let indices = (0..lists.len()).map(index).collect::<Result<UInt32Array>>()?;
     Ok(take(lists.values(), &indices, None)?)

@@ -8,6 +8,11 @@ use std::fmt;
 use arrow::datatypes::DataType;
 use arrow::error::ArrowError;
 use datafusion::common::DataFusionError;
+use meridian_proto::sqlstate::{
+    DIVISION_BY_ZERO, FEATURE_NOT_SUPPORTED, INVALID_ARGUMENT_FOR_NTILE_FUNCTION, INVALID_DATETIME_FORMAT,
+    INVALID_PARAMETER_VALUE, INVALID_REGULAR_EXPRESSION, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE,
+    OUT_OF_MEMORY, PROGRAM_LIMIT_EXCEEDED, UNDEFINED_FUNCTION,
+};
 
 /// An error that a user can cause: a mistake, or an exceeded limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,13 +75,15 @@ pub fn of_any(error: &(dyn Error + Send + Sync + 'static)) -> Option<Failure> {
 pub fn of_arrow(error: &ArrowError) -> Option<Failure> {
     match error {
         ArrowError::ExternalError(inner) => of_any(inner.as_ref()),
-        ArrowError::DivideByZero => Some(failure("22012", "division by zero")),
+        ArrowError::DivideByZero => Some(failure(DIVISION_BY_ZERO, "division by zero")),
         ArrowError::ArithmeticOverflow(message) => Some(overflow(message)),
         ArrowError::CastError(message) | ArrowError::ParseError(message) => Some(of_cast(message)),
         ArrowError::InvalidArgumentError(message) if is_long_decimal(message) => Some(numeric_overflow()),
         ArrowError::InvalidArgumentError(message) | ArrowError::ComputeError(message) => of_words(message),
-        ArrowError::MemoryError(_) => Some(failure("53200", "out of memory")),
-        ArrowError::OffsetOverflowError(_) => Some(failure("54000", "the result of an expression is too large")),
+        ArrowError::MemoryError(_) => Some(failure(OUT_OF_MEMORY, "out of memory")),
+        ArrowError::OffsetOverflowError(_) => {
+            Some(failure(PROGRAM_LIMIT_EXCEEDED, "the result of an expression is too large"))
+        }
         _ => None,
     }
 }
@@ -94,22 +101,22 @@ pub fn of_words(message: &str) -> Option<Failure> {
 fn of_library(line: &str) -> Option<Failure> {
     let lower = line.to_ascii_lowercase();
     if line.starts_with("NTILE requires a positive integer") {
-        return Some(failure("22014", "argument of ntile must be greater than zero"));
+        return Some(failure(INVALID_ARGUMENT_FOR_NTILE_FUNCTION, "argument of ntile must be greater than zero"));
     }
     if lower.contains("divide by zero") {
-        return Some(failure("22012", "division by zero"));
+        return Some(failure(DIVISION_BY_ZERO, "division by zero"));
     }
     if line.ends_with("out of range") {
-        return Some(failure("22003", line));
+        return Some(failure(NUMERIC_VALUE_OUT_OF_RANGE, line));
     }
     if lower.contains("overflow") {
         return Some(overflow(line));
     }
     // The call does not match any of the types that DataFusion's function accepts.
     if CALLS_REFUSED.iter().any(|words| line.contains(words)) {
-        return Some(failure("42883", line));
+        return Some(failure(UNDEFINED_FUNCTION, line));
     }
-    ARGUMENTS_REFUSED.iter().any(|words| line.contains(words)).then(|| failure("22023", line))
+    ARGUMENTS_REFUSED.iter().any(|words| line.contains(words)).then(|| failure(INVALID_PARAMETER_VALUE, line))
 }
 
 /// Parts of DataFusion's errors about arguments of a wrong type.
@@ -162,18 +169,18 @@ pub fn of_pattern(message: &str) -> Option<Failure> {
     }
     if PATTERNS_REFUSED.iter().any(|words| message.contains(words)) {
         let message = "this form of regular expression is not supported: it looks around or refers back";
-        return Some(failure("0A000", message));
+        return Some(failure(FEATURE_NOT_SUPPORTED, message));
     }
     let known = PATTERNS.iter().find(|(words, _)| message.contains(words));
     let reason = message.lines().last().unwrap_or_default().trim_start_matches("error: ");
     let reason = known.map_or(reason, |(_, words)| words);
-    Some(failure("2201B", format!("invalid regular expression: {reason}")))
+    Some(failure(INVALID_REGULAR_EXPRESSION, format!("invalid regular expression: {reason}")))
 }
 
 /// An error of the `regex` crate with PostgreSQL's message.
 pub(crate) fn pattern_refusal(error: &regex::Error) -> DataFusionError {
     let text = error.to_string();
-    let failure = of_pattern(&text).unwrap_or_else(|| failure("2201B", text));
+    let failure = of_pattern(&text).unwrap_or_else(|| failure(INVALID_REGULAR_EXPRESSION, text));
     refusal(failure.sqlstate, failure.message)
 }
 
@@ -182,7 +189,7 @@ fn is_long_decimal(message: &str) -> bool {
 }
 
 fn numeric_overflow() -> Failure {
-    failure("22003", "numeric field overflow")
+    failure(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
 }
 
 /// The failure for an integer overflow. DataFusion names the type: `Int32Array overflow on abs(-2147483648)`. Arrow
@@ -190,7 +197,7 @@ fn numeric_overflow() -> Failure {
 fn overflow(message: &str) -> Failure {
     let named = pg_type(message.split(' ').next().unwrap_or_default().trim_end_matches("Array"));
     if matches!(named, "smallint" | "integer" | "bigint") {
-        return failure("22003", format!("{named} out of range"));
+        return failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("{named} out of range"));
     }
     let operands = message.rsplit(": ").next().unwrap_or_default();
     let numbers: Vec<i128> = operands.split_whitespace().filter_map(|word| word.parse().ok()).collect();
@@ -204,7 +211,7 @@ fn overflow(message: &str) -> Failure {
     } else {
         return numeric_overflow();
     };
-    failure("22003", format!("{what} out of range"))
+    failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("{what} out of range"))
 }
 
 fn of_cast(message: &str) -> Failure {
@@ -221,29 +228,33 @@ fn of_cast(message: &str) -> Failure {
     if message.contains("Can't cast value ")
         && let Some(target) = message.rsplit(' ').next()
     {
-        return failure("22003", format!("{} out of range", pg_type(target)));
+        return failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("{} out of range", pg_type(target)));
     }
     for (start, name) in [("Error parsing timestamp from '", "timestamp"), ("Error parsing date from '", "date")] {
         if let Some(value) = between(message, start, "'") {
-            return failure("22007", format!("invalid input syntax for type {name}: \"{value}\""));
+            return failure(INVALID_DATETIME_FORMAT, format!("invalid input syntax for type {name}: \"{value}\""));
         }
     }
     if message.contains("nterval") {
         let value = between(message, "\"", "\"").or_else(|| between(message, "'", "'")).unwrap_or_default();
-        return failure("22007", format!("invalid input syntax for type interval: \"{value}\""));
+        return failure(INVALID_DATETIME_FORMAT, format!("invalid input syntax for type interval: \"{value}\""));
     }
     if message.contains("overflow") || message.contains("out of range") {
-        return failure("22003", "value out of range");
+        return failure(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range");
     }
-    failure("22P02", first_line(message))
+    failure(INVALID_TEXT_REPRESENTATION, first_line(message))
 }
 
 fn invalid_text(target: &str, value: &str) -> Failure {
     let is_integer = matches!(target, "smallint" | "integer" | "bigint");
     if is_integer && value.trim().parse::<i128>().is_ok() {
-        return failure("22003", format!("value \"{value}\" is out of range for type {target}"));
+        return failure(NUMERIC_VALUE_OUT_OF_RANGE, format!("value \"{value}\" is out of range for type {target}"));
     }
-    let state = if target.starts_with("time") || matches!(target, "date" | "interval") { "22007" } else { "22P02" };
+    let state = if target.starts_with("time") || matches!(target, "date" | "interval") {
+        INVALID_DATETIME_FORMAT
+    } else {
+        INVALID_TEXT_REPRESENTATION
+    };
     failure(state, format!("invalid input syntax for type {target}: \"{value}\""))
 }
 

@@ -9,6 +9,7 @@ use arrow::buffer::{Buffer, OffsetBuffer, ScalarBuffer};
 use bytes::Bytes;
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::ColumnarValue;
+use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 
 use crate::failures::refusal;
 
@@ -98,11 +99,11 @@ impl Texts {
     pub(crate) fn reserve(&mut self, bytes: usize) -> Result<()> {
         let begun = self.offsets.last().map_or(0, |start| self.bytes.len() - *start as usize);
         if begun.saturating_add(bytes) > VALUE_BYTES_MAX {
-            return Err(refusal("54000", "requested length too large"));
+            return Err(refusal(PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
         }
         let wanted = self.bytes.len().saturating_add(bytes);
         if wanted > i32::MAX as usize {
-            return Err(refusal("54000", "requested length too large"));
+            return Err(refusal(PROGRAM_LIMIT_EXCEEDED, "requested length too large"));
         }
         if wanted > self.share.0 {
             self.share.grow((wanted - self.share.0).next_multiple_of(STEP_BYTES))?;

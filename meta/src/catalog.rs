@@ -42,6 +42,7 @@ use meridian_proto::job::{FIRST_JOB, Job};
 use meridian_proto::object::{Comment, Object};
 use meridian_proto::placement::PlacementCommand;
 use meridian_proto::role::{Access, Role};
+use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 use meridian_proto::workspace::Workspace;
 use meridian_proto::{
     CatalogVersion, ChunkId, ColumnId, GroupId, JobId, NodeId, Refusal, RoleId, StartMark, TableId, Ts,
@@ -364,7 +365,7 @@ impl Catalog {
     fn allocate_oids(&mut self, count: u32) -> Outcome {
         let first = self.counters.oid + 1;
         let last = self.counters.oid.checked_add(count).filter(|last| *last < u32::MAX / 2);
-        self.counters.oid = last.ok_or_else(|| Refusal::catalog("54000", "there are no OIDs left"))?;
+        self.counters.oid = last.ok_or_else(|| Refusal::catalog(PROGRAM_LIMIT_EXCEEDED, "there are no OIDs left"))?;
         Ok(Reply::Oid(first))
     }
 

@@ -17,6 +17,7 @@ use addresses::AddressBook;
 use machine::{Machine, Published};
 pub use machine::{Progress, State};
 use meridian_client::cluster::Channels;
+use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::start::Start;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
 use messages::{ArrivingImage, EnvelopeMessage};
@@ -488,7 +489,7 @@ impl Group {
     fn judge(&self, envelope: &EnvelopeMessage) -> Result<(), Refusal> {
         let start = envelope.start.clone().map(Start::from);
         if let Some(objection) = start.and_then(|start| self.objection(&start)) {
-            return Err(Refusal::catalog("55000", objection));
+            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
         match envelope.heard_of_target().and_then(|heard| heard.objection(&self.0.start)) {
             Some(objection) => {

@@ -17,6 +17,7 @@ use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::{Command, JoinNode, Reply};
 use meridian_proto::era::OlderCatalog;
 use meridian_proto::placement::PlacementCommand;
+use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT};
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::wire::meta_server::Meta;
 use meridian_proto::workspace::WorkspaceStep;
@@ -313,7 +314,7 @@ impl Running {
                  join its own cluster, or, if its rows are not needed, start with an empty data folder",
                 request.cluster_id
             );
-            return Err(Refusal::catalog("55000", message));
+            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         let join = request.node.ok_or_else(|| Refusal::Protocol("a join without node".to_owned()))?;
         let join = JoinNode::try_from(join)?;
@@ -369,10 +370,10 @@ impl Running {
     fn check_returning(&self, id: NodeId, join: &JoinNode, incarnation: Incarnation) -> Result<NodeId, Refusal> {
         if !self.group.read(|state| state.catalog.gave_node_id(id)) {
             let older = OlderCatalog(format!("it has never had node {id}"));
-            return Err(Refusal::catalog("55000", older.to_string()));
+            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, older.to_string()));
         }
         let Some(known) = self.group.read(|state| state.catalog.node(id).cloned()) else {
-            return Err(Refusal::catalog("42704", format!("node {id} was removed from the cluster")));
+            return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("node {id} was removed from the cluster")));
         };
         let message = if known.role != join.role {
             format!("node {id} has the role {}, not {}", known.role.name(), join.role.name())
@@ -383,7 +384,7 @@ impl Running {
         } else {
             return Ok(id);
         };
-        Err(Refusal::catalog("55000", message))
+        Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
     }
 
     /// Removes a node from the cluster. If another member leads, returns its address.
@@ -399,10 +400,10 @@ impl Running {
         let command = match known {
             // The node was removed by an earlier attempt of the same call.
             None if was_known => return Ok(None),
-            None => return Err(Refusal::catalog("42704", format!("node {node} does not exist"))),
+            None => return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("node {node} does not exist"))),
             Some(NodeRole::Data) => Command::RemoveNode { node },
             Some(NodeRole::Access) if access_count == 1 => {
-                return Err(Refusal::catalog("55000", "the last access node cannot leave"));
+                return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, "the last access node cannot leave"));
             }
             Some(NodeRole::Access) => Command::SetNodeState { node, state: NodeState::Draining },
         };
@@ -489,7 +490,7 @@ impl Running {
             ..Start::unmarked(NodeId(report.node), Incarnation(report.incarnation))
         };
         if let Some(objection) = self.group.objection(&start) {
-            return Err(Refusal::catalog("55000", objection));
+            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
         let own = report.access_nodes.iter().find(|known| known.node == self.group.node().0);
         let heard = own.map(|own| HeardStart { incarnation: Incarnation(own.incarnation), mark: StartMark::NONE });

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use meridian_client::cluster::CatalogView;
 use meridian_proto::catalog::NodeState;
+use meridian_proto::sqlstate::{DEADLOCK_DETECTED, OUT_OF_MEMORY};
 pub(crate) use meridian_proto::wire::AdvisoryKey as Key;
 use meridian_proto::wire::{AdvisoryLock, AdvisoryState, SignalSessionRequest};
 use meridian_proto::{NodeId, Refusal};
@@ -91,7 +92,10 @@ impl AdvisoryLocks {
     fn enter(&self, request: Request) -> Result<Entered<'_>, SqlError> {
         let mut table = lock(&self.table);
         if table.len() >= LOCKS_MAX {
-            return Err(SqlError::new("53200", format!("an access node holds at most {LOCKS_MAX} advisory locks")));
+            return Err(SqlError::new(
+                OUT_OF_MEMORY,
+                format!("an access node holds at most {LOCKS_MAX} advisory locks"),
+            ));
         }
         Ok(Entered { locks: self, request, number: table.add(request) })
     }
@@ -112,7 +116,7 @@ impl AdvisoryLocks {
     async fn check_deadlock(&self, request: &Request) -> Result<(), SqlError> {
         let Some(peers) = &self.peers else { return Ok(()) };
         let locks = peers.locks(peers.live(), None).await.unwrap_or_default();
-        if closes_circle(request, &locks) { Err(SqlError::new("40P01", "deadlock detected")) } else { Ok(()) }
+        if closes_circle(request, &locks) { Err(SqlError::new(DEADLOCK_DETECTED, "deadlock detected")) } else { Ok(()) }
     }
 
     /// Unlocks once. Returns whether the session had the lock.

@@ -15,6 +15,7 @@ use meridian_client::cluster::{Cluster, Transaction, Transactions};
 use meridian_fragment::OperatorPool;
 use meridian_hyperfunctions::made::set_bytes_max;
 use meridian_proto::NodeId;
+use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
 use tokio::sync::Semaphore;
 
 use crate::activity::Activity;
@@ -110,8 +111,9 @@ impl GatewayContext {
         let tasks = base.task_ctx();
         let small = tasks.session_config().clone().with_batch_size(TEXT_BATCH_ROWS);
         let text_tasks = Arc::new(TaskContext::from(&base).with_session_config(small));
-        let heavy = HeavyThreads::start()
-            .map_err(|error| SqlError::new("53000", format!("could not start the threads of queries: {error}")))?;
+        let heavy = HeavyThreads::start().map_err(|error| {
+            SqlError::new(INSUFFICIENT_RESOURCES, format!("could not start the threads of queries: {error}"))
+        })?;
         let sequences = Arc::new(Sequences::new(cluster.clone()));
         let peers = Peers { cluster: cluster.clone(), node };
         Ok(Arc::new(Self {

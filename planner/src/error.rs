@@ -2,6 +2,7 @@
 
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, OUT_OF_MEMORY};
 
 /// An error response. The fields are those of PostgreSQL's "Error and Notice Message Fields".
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -87,7 +88,7 @@ impl SqlError {
     /// Error 0A000 for features of PostgreSQL that we do not support.
     #[must_use]
     pub fn unsupported(what: impl Into<String>) -> Self {
-        Self::new("0A000", what)
+        Self::new(FEATURE_NOT_SUPPORTED, what)
     }
 }
 
@@ -119,7 +120,7 @@ fn hint_of(refusal: Refusal) -> Option<String> {
         }
         Refusal::Overloaded(_) => "Use fewer connections at once, and send it again later.",
         Refusal::DiskFull(_) => DISK_FULL_HINT,
-        Refusal::Statement { sqlstate, .. } if sqlstate == "53200" => {
+        Refusal::Statement { sqlstate, .. } if sqlstate == OUT_OF_MEMORY => {
             "Ask for fewer rows or groups at once, or raise \"data.scan_memory\"."
         }
         _ => return None,

@@ -10,6 +10,7 @@ use futures::Stream;
 use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::sqlstate::OUT_OF_MEMORY;
 
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
@@ -106,7 +107,7 @@ impl NoticeQueue {
         if bytes > NOTICE_BYTES_UNRESERVED {
             let memory = self.memory.get_or_insert_with(|| MemoryConsumer::new("notices").register(pool));
             memory.try_resize(bytes).map_err(|_| {
-                SqlError::new("53200", "out of memory")
+                SqlError::new(OUT_OF_MEMORY, "out of memory")
                     .with_detail("The notices of a statement are held until its end.")
                     .with_hint("Raise fewer notices, or set \"client_min_messages\" above their level.")
             })?;

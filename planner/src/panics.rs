@@ -6,6 +6,7 @@ use std::future::Future;
 use std::panic::AssertUnwindSafe;
 
 use futures::FutureExt;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, PROGRAM_LIMIT_EXCEEDED};
 use tracing::error;
 
 use crate::error::SqlError;
@@ -24,10 +25,10 @@ fn of_panic(panic: &(dyn Any + Send)) -> SqlError {
     error!(panic = text, "a statement panicked; it is given up, its connection goes on");
     // Arrow panics if the texts of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
     if text.contains("offset overflow") {
-        return SqlError::new("54000", "values of a batch of rows are too long together")
+        return SqlError::new(PROGRAM_LIMIT_EXCEEDED, "values of a batch of rows are too long together")
             .with_hint("Join fewer rows, or leave the long values out.");
     }
-    SqlError::new("XX000", format!("internal error: {text}"))
+    SqlError::new(INTERNAL_ERROR, format!("internal error: {text}"))
 }
 
 #[cfg(test)]

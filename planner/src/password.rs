@@ -6,6 +6,7 @@ use std::num::NonZeroU32;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use meridian_proto::sqlstate::{INVALID_AUTHORIZATION_SPECIFICATION, INVALID_PARAMETER_VALUE, PROTOCOL_VIOLATION};
 use ring::{digest, hmac, pbkdf2};
 use subtle::ConstantTimeEq;
 
@@ -88,7 +89,10 @@ impl Verifier {
 pub(crate) fn verifier_of(password: &str, iterations: u32) -> Result<Verifier, SqlError> {
     if let Some(verifier) = Verifier::parse(password) {
         if verifier.iterations < ITERATIONS {
-            return Err(SqlError::new("22023", format!("a SCRAM verifier needs at least {ITERATIONS} iterations")));
+            return Err(SqlError::new(
+                INVALID_PARAMETER_VALUE,
+                format!("a SCRAM verifier needs at least {ITERATIONS} iterations"),
+            ));
         }
         return Ok(verifier);
     }
@@ -135,7 +139,7 @@ pub(crate) struct Exchange {
 
 /// The client breaks the protocol.
 fn malformed(what: &str) -> SqlError {
-    SqlError::new("08P01", format!("malformed SCRAM message: {what}"))
+    SqlError::new(PROTOCOL_VIOLATION, format!("malformed SCRAM message: {what}"))
 }
 
 impl Exchange {
@@ -156,7 +160,10 @@ impl Exchange {
             ("n", None) | ("p=tls-server-end-point", Some(_)) => {}
             // Somebody between client and server has removed the offer.
             ("y", None) if can_bind => {
-                return Err(SqlError::new("28000", "SCRAM channel binding negotiation error"));
+                return Err(SqlError::new(
+                    INVALID_AUTHORIZATION_SPECIFICATION,
+                    "SCRAM channel binding negotiation error",
+                ));
             }
             ("y", None) => {}
             _ => return Err(malformed("channel binding of another kind than chosen")),
@@ -184,7 +191,7 @@ impl Exchange {
         let binding = fields.next().and_then(|field| field.strip_prefix("c="));
         let nonce = fields.next().and_then(|field| field.strip_prefix("r="));
         if binding != Some(&self.binding) {
-            return Err(SqlError::new("28000", "SCRAM channel binding check failed"));
+            return Err(SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, "SCRAM channel binding check failed"));
         }
         if nonce != Some(&self.nonce) {
             return Err(malformed("another nonce"));

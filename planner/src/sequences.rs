@@ -9,6 +9,7 @@ use meridian_client::cluster::Cluster;
 use meridian_proto::Refusal;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::object::{Sequence, SequenceRange};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, SEQUENCE_GENERATOR_LIMIT_EXCEEDED};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio::time::Instant;
 
@@ -134,14 +135,14 @@ impl Sequences {
     fn allocate(&self, oid: u32, count: u64) -> Result<SequenceRange, SqlError> {
         match self.propose(Command::AdvanceSequence { oid, count })? {
             Reply::Sequence(range) => Ok(range),
-            _ => Err(SqlError::new("XX000", "the catalog gave no values")),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no values")),
         }
     }
 
     /// Proposes a command and blocks until the catalog answers, since expressions are evaluated synchronously.
     pub(crate) fn propose(&self, command: Command) -> Result<Reply, SqlError> {
         let Some((cluster, runtime)) = self.catalog.clone() else {
-            return Err(SqlError::new("XX000", "there is no catalog to ask for values"));
+            return Err(SqlError::new(INTERNAL_ERROR, "there is no catalog to ask for values"));
         };
         let (sender, receiver) = mpsc::channel();
         runtime.spawn(async move {
@@ -164,7 +165,8 @@ impl Inner {
     /// Takes up to `count` reserved values. `None` if more must be reserved first.
     fn take(&mut self, oid: u32, count: u64) -> Option<Result<SequenceRange, SqlError>> {
         if let Some(pending) = self.pending.get_mut(&oid) {
-            let end = || SqlError::new("2200H", "nextval: reached the last value of the sequence");
+            let end =
+                || SqlError::new(SEQUENCE_GENERATOR_LIMIT_EXCEEDED, "nextval: reached the last value of the sequence");
             return Some(pending.take(count).ok_or_else(end));
         }
         let range = self.ranges.get_mut(&oid)?;

@@ -68,6 +68,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::execution::memory_pool::MemoryPool;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::{Encoding, Format};
+use meridian_proto::sqlstate::{DUPLICATE_PREPARED_STATEMENT, INVALID_SQL_STATEMENT_NAME, PROTOCOL_VIOLATION};
 use meridian_proto::{CatalogVersion, SqlType};
 use tokio_util::sync::CancellationToken;
 
@@ -273,7 +274,7 @@ impl Session {
         if parameters.len() != prepared.parameters.len() {
             let (given, wanted) = (parameters.len(), prepared.parameters.len());
             let message = format!("bind message supplies {given} parameters, but prepared statement requires {wanted}");
-            return Err(SqlError::new("08P01", message));
+            return Err(SqlError::new(PROTOCOL_VIOLATION, message));
         }
         let outcome = caught(self.run_statement(&prepared.statement, &parameters, &cancel)).await;
         self.conclude(&prepared.statement, outcome)
@@ -299,7 +300,10 @@ impl Session {
     /// name is taken.
     pub fn save_prepared(&mut self, name: &str, prepared: Prepared, is_from_sql: bool) -> Result<(), SqlError> {
         if self.prepared.contains_key(name) {
-            return Err(SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")));
+            return Err(SqlError::new(
+                DUPLICATE_PREPARED_STATEMENT,
+                format!("prepared statement \"{name}\" already exists"),
+            ));
         }
         let kind = KeptKind::Statement { types: prepared.parameters.iter().map(SqlType::oid).collect(), is_from_sql };
         let listed = self.present.as_ref().map(|present| present.list(name, kind));
@@ -310,7 +314,9 @@ impl Session {
     /// Finds a named prepared statement; fails with 26000 if there is none.
     pub fn find_prepared(&self, name: &str) -> Result<Prepared, SqlError> {
         let found = self.prepared.get(name).map(|(prepared, _)| prepared.clone());
-        found.ok_or_else(|| SqlError::new("26000", format!("prepared statement \"{name}\" does not exist")))
+        found.ok_or_else(|| {
+            SqlError::new(INVALID_SQL_STATEMENT_NAME, format!("prepared statement \"{name}\" does not exist"))
+        })
     }
 
     pub fn drop_prepared(&mut self, name: &str) -> bool {

@@ -11,6 +11,7 @@ use std::time::Duration;
 use meridian_client::cluster::CatalogView;
 use meridian_pgtypes::{ByteaOutput, DateStyle, Encoding, Format, TimeZone};
 use meridian_proto::catalog::REPLICATION_FACTOR_DEFAULT;
+use meridian_proto::sqlstate::{CANT_CHANGE_RUNTIME_PARAM, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT};
 
 use crate::error::SqlError;
 
@@ -517,15 +518,15 @@ fn canonical_key(name: &str) -> String {
 }
 
 fn unrecognized(name: &str) -> SqlError {
-    SqlError::new("42704", format!("unrecognized configuration parameter \"{name}\""))
+    SqlError::new(UNDEFINED_OBJECT, format!("unrecognized configuration parameter \"{name}\""))
 }
 
 fn cannot_change(name: &str) -> SqlError {
-    SqlError::new("55P02", format!("parameter \"{name}\" cannot be changed"))
+    SqlError::new(CANT_CHANGE_RUNTIME_PARAM, format!("parameter \"{name}\" cannot be changed"))
 }
 
 fn invalid(name: &str, value: &str) -> SqlError {
-    SqlError::new("22023", format!("invalid value for parameter \"{name}\": \"{value}\""))
+    SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"{name}\": \"{value}\""))
 }
 
 /// Checks a value, and returns it in the form in which it is stored.
@@ -538,16 +539,16 @@ fn check(key: &str, value: &str) -> Result<String, SqlError> {
     match definition.kind {
         Kind::Fixed if value == definition.default() && !IDENTITY.contains(&key) => Ok(value.to_owned()),
         Kind::Fixed => Err(cannot_change(name)),
-        Kind::Bool => parse_bool(value)
-            .map(|on| if on { "on" } else { "off" }.to_owned())
-            .ok_or_else(|| SqlError::new("22023", format!("parameter \"{name}\" requires a Boolean value"))),
+        Kind::Bool => parse_bool(value).map(|on| if on { "on" } else { "off" }.to_owned()).ok_or_else(|| {
+            SqlError::new(INVALID_PARAMETER_VALUE, format!("parameter \"{name}\" requires a Boolean value"))
+        }),
         Kind::Integer { min, max, unit } => {
             let number = parse_integer(value, unit).ok_or_else(|| invalid(name, value))?;
             if (min..=max).contains(&number) {
                 return Ok(number.to_string());
             }
             let message = format!("{number} is outside the valid range for parameter \"{name}\" ({min} .. {max})");
-            Err(SqlError::new("22023", message))
+            Err(SqlError::new(INVALID_PARAMETER_VALUE, message))
         }
         Kind::Real { min, max } => match value.trim().parse::<f64>() {
             Ok(number) if (min..=max).contains(&number) => Ok(number.to_string()),
@@ -663,7 +664,7 @@ fn parse_options(text: &str) -> Result<Vec<(String, String)>, SqlError> {
     let mut words = words.into_iter().filter(|word| !word.is_empty());
     let mut options = Vec::new();
     let malformed =
-        |word: &str| SqlError::new("42601", format!("invalid command-line argument for server process: {word}"));
+        |word: &str| SqlError::new(SYNTAX_ERROR, format!("invalid command-line argument for server process: {word}"));
     while let Some(word) = words.next() {
         let setting = match word.strip_prefix("--").or_else(|| word.strip_prefix("-c")) {
             Some("") => words.next().ok_or_else(|| malformed(&word))?,

@@ -16,6 +16,7 @@ use datafusion::common::runtime::JoinSetTracer;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use futures::future::BoxFuture;
 use meridian_fragment::{Account, Endable, charged, inherit_account, thread_bytes};
+use meridian_proto::sqlstate::{OUT_OF_MEMORY, QUERY_CANCELED};
 use tokio::runtime::{Handle, RuntimeFlavor};
 use tokio_util::sync::CancellationToken;
 
@@ -92,7 +93,7 @@ impl Supervision {
     /// The statement's error, if the node has ended it for lack of memory.
     pub(crate) fn failure(&self) -> Option<SqlError> {
         let hint = "Send it again later, or ask for less at a time, or give the node more memory.";
-        self.endable.was_ended().then(|| SqlError::new("53200", Endable::REASON).with_hint(hint))
+        self.endable.was_ended().then(|| SqlError::new(OUT_OF_MEMORY, Endable::REASON).with_hint(hint))
     }
 
     fn stretch<T>(&self, work: impl FnOnce() -> T) -> T {
@@ -121,7 +122,7 @@ impl Limits {
         }
         let memory = memory.get_or_insert_with(|| MemoryConsumer::new("planning").register(&self.pool));
         memory.try_resize(bytes).map_err(|_| {
-            SqlError::new("53200", "out of memory")
+            SqlError::new(OUT_OF_MEMORY, "out of memory")
                 .with_detail(format!("The statement's syntax tree and plan need more than {} MiB.", bytes >> 20))
                 .with_hint("Send shorter statements, load rows with COPY, or raise \"sql.memory\".")
         })
@@ -205,10 +206,10 @@ impl Stretch {
             progress.turn_end = now + TURN;
         }
         if self.limits.deadline.is_some_and(|deadline| now >= deadline) {
-            return Err(SqlError::new("57014", "canceling statement due to statement timeout"));
+            return Err(SqlError::new(QUERY_CANCELED, "canceling statement due to statement timeout"));
         }
         if self.limits.cancel.is_cancelled() {
-            return Err(SqlError::new("57014", "canceling statement due to user request"));
+            return Err(SqlError::new(QUERY_CANCELED, "canceling statement due to user request"));
         }
         let bytes = bytes_since(progress.start_bytes);
         self.limits.reserve(&mut progress.memory, bytes.saturating_add(more_bytes))?;

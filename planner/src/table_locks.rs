@@ -12,6 +12,7 @@ use std::time::Duration;
 use futures::future::join_all;
 use meridian_client::cluster::{CatalogView, LockWait};
 use meridian_proto::catalog::{Node, NodeState};
+use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::table_lock::{LockMode, TableLock};
 use meridian_proto::{CatalogVersion, Refusal, TableId, TransactionId, wire};
 use tokio::time::Instant;
@@ -136,7 +137,7 @@ impl TableLocks {
                 _ if turn != Turn::Busy => return Ok(turn),
                 LockWait::No => return Ok(turn),
                 LockWait::AtMost(most) if started.elapsed() >= most => {
-                    return Err(SqlError::new("55P03", "canceling statement due to lock timeout"));
+                    return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
                 }
                 _ => {}
             }
@@ -145,7 +146,7 @@ impl TableLocks {
                 is_suspected = Box::pin(is_deadlocked(&self.peers, locks[0].pid)).await;
                 // A listed wait may have ended a pause ago, so a ring counts only when it is found twice.
                 if was_suspected && is_suspected {
-                    return Err(SqlError::new("40P01", "deadlock detected"));
+                    return Err(SqlError::new(DEADLOCK_DETECTED, "deadlock detected"));
                 }
                 search_at = Instant::now() + if is_suspected { 2 * PAUSE_MAX } else { DEADLOCK_TIMEOUT };
             }

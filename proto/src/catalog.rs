@@ -11,6 +11,7 @@ use crate::refusal::Refusal;
 use crate::replicas::ReplicaSet;
 use crate::role::{Access, Role};
 use crate::schema::TableSchema;
+use crate::sqlstate::BAD_HYPERTABLE_INDEX_DEFINITION;
 use crate::time::{TimeRange, TimeUs};
 use crate::workspace::Workspace;
 
@@ -387,7 +388,7 @@ impl Table {
         let Some(column) = missing.and_then(|id| self.schema.column(id)) else { return Ok(()) };
         let message =
             format!("cannot create a unique index without the column \"{}\" (used in partitioning)", column.name);
-        Err(Refusal::catalog("TS103", message))
+        Err(Refusal::catalog(BAD_HYPERTABLE_INDEX_DEFINITION, message))
     }
 
     #[must_use]

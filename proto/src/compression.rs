@@ -5,6 +5,7 @@
 use crate::ids::ColumnId;
 use crate::refusal::Refusal;
 use crate::schema::TableSchema;
+use crate::sqlstate::{FEATURE_NOT_SUPPORTED, SYNTAX_ERROR};
 
 /// Order of the rows in compressed chunks. `order_by` always contains the time column.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -83,7 +84,7 @@ impl Compression {
     /// Refuses a change that leaves out a list that was set before. Leaving it out could mean "unchanged" or "empty".
     fn check_said(&self, change: &CompressionChange, after: &Self) -> Result<(), CompressionError> {
         let unsaid = |message: &str, detail| CompressionError {
-            sqlstate: "0A000",
+            sqlstate: FEATURE_NOT_SUPPORTED,
             message: message.to_owned(),
             detail: Some(detail),
             hint: None,
@@ -157,7 +158,7 @@ fn column(name: &str, schema: &TableSchema, hint: &'static str) -> Result<Column
 }
 
 fn refused(message: String, hint: &'static str) -> CompressionError {
-    CompressionError { sqlstate: "42601", message, detail: None, hint: Some(hint) }
+    CompressionError { sqlstate: SYNTAX_ERROR, message, detail: None, hint: Some(hint) }
 }
 
 #[cfg(test)]

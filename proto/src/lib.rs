@@ -6,8 +6,9 @@
 //! processes of a node. `slot` places rows, `row_hash` identifies rows, and `key_hash` identifies their keys. `rows`
 //! and `frame` are formats for sending and storing bytes. `refusal` is a node's negative answer. `convert` translates
 //! to and from `wire`. `leaf` has the questions that plans put to shards. `zone` has the rules of time zones.
-//! `era` distinguishes the histories of a catalog.
+//! `era` distinguishes the histories of a catalog. `sqlstate` names the codes of errors. `bytea` reads escaped bytes.
 
+pub mod bytea;
 pub mod calendar;
 pub mod catalog;
 pub mod command;
@@ -32,6 +33,7 @@ pub mod row_hash;
 pub mod rows;
 pub mod schema;
 pub mod slot;
+pub mod sqlstate;
 pub mod start;
 pub mod table_lock;
 pub mod time;

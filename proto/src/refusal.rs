@@ -3,6 +3,10 @@
 //! this is unknown.
 
 use crate::ids::{CatalogVersion, ChunkId, Epoch, SchemaVersion, Ts};
+use crate::sqlstate::{
+    CANNOT_CONNECT_NOW, DATA_CORRUPTED, DISK_FULL, OUT_OF_MEMORY, PROTOCOL_VIOLATION, QUERY_CANCELED,
+    SERIALIZATION_FAILURE, SNAPSHOT_TOO_OLD, TOO_MANY_CONNECTIONS, TRANSACTION_RESOLUTION_UNKNOWN,
+};
 
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
@@ -71,16 +75,20 @@ impl Refusal {
     #[must_use]
     pub fn sqlstate(&self) -> &str {
         match self {
-            Self::StaleEpoch { .. } | Self::NotPrimary { .. } | Self::Unavailable(_) | Self::NodeDown(_) => "57P03",
-            Self::Dropping(_) | Self::SchemaVersion { .. } | Self::Aborted(_) | Self::Conflict(_) => "40001",
-            Self::Snapshot { .. } => "72000",
-            Self::OutcomeUnknown(_) => "08007",
-            Self::Memory(_) => "53200",
-            Self::Overloaded(_) => "53300",
-            Self::DiskFull(_) => "53100",
-            Self::Corruption(_) => "XX001",
-            Self::Protocol(_) => "08P01",
-            Self::Canceled => "57014",
+            Self::StaleEpoch { .. } | Self::NotPrimary { .. } | Self::Unavailable(_) | Self::NodeDown(_) => {
+                CANNOT_CONNECT_NOW
+            }
+            Self::Dropping(_) | Self::SchemaVersion { .. } | Self::Aborted(_) | Self::Conflict(_) => {
+                SERIALIZATION_FAILURE
+            }
+            Self::Snapshot { .. } => SNAPSHOT_TOO_OLD,
+            Self::OutcomeUnknown(_) => TRANSACTION_RESOLUTION_UNKNOWN,
+            Self::Memory(_) => OUT_OF_MEMORY,
+            Self::Overloaded(_) => TOO_MANY_CONNECTIONS,
+            Self::DiskFull(_) => DISK_FULL,
+            Self::Corruption(_) => DATA_CORRUPTED,
+            Self::Protocol(_) => PROTOCOL_VIOLATION,
+            Self::Canceled => QUERY_CANCELED,
             Self::Catalog { sqlstate, .. } | Self::Statement { sqlstate, .. } => sqlstate,
         }
     }

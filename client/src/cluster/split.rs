@@ -7,6 +7,7 @@ use arrow::compute::take_record_batch;
 use arrow::datatypes::{DataType, Date32Type, Int16Type, Int32Type, Int64Type, TimeUnit, TimestampMicrosecondType};
 use meridian_proto::catalog::{Cell, Table};
 use meridian_proto::slot::{hash_array, slot_of};
+use meridian_proto::sqlstate::NOT_NULL_VIOLATION;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{Refusal, Slot, TimeUs};
 
@@ -99,7 +100,7 @@ fn slots(table: &Table, batch: &RecordBatch) -> Result<Option<Vec<Slot>>, Refusa
 fn times(array: &dyn Array, name: &str) -> Result<Vec<TimeUs>, Refusal> {
     if array.null_count() > 0 {
         let message = format!("null value in column \"{name}\" violates not-null constraint");
-        return Err(Refusal::Statement { sqlstate: "23502".to_owned(), message });
+        return Err(Refusal::Statement { sqlstate: NOT_NULL_VIOLATION.to_owned(), message });
     }
     let times = match array.data_type() {
         DataType::Timestamp(TimeUnit::Microsecond, _) => {

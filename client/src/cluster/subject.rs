@@ -11,6 +11,7 @@ use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::Command;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
 use meridian_proto::role::BOOTSTRAP_NAME;
+use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use x509_certificate::X509Certificate;
 use x509_certificate::rfc3280::AttributeTypeAndValue;
 
@@ -113,7 +114,11 @@ impl Subject {
     }
 
     fn check(&self, is_allowed: bool, what: fmt::Arguments) -> Result<(), Refusal> {
-        if is_allowed { Ok(()) } else { Err(Refusal::catalog("42501", format!("{self} may not {what}"))) }
+        if is_allowed {
+            Ok(())
+        } else {
+            Err(Refusal::catalog(INSUFFICIENT_PRIVILEGE, format!("{self} may not {what}")))
+        }
     }
 }
 

@@ -10,6 +10,7 @@ use datafusion::execution::SendableRecordBatchStream;
 use futures::StreamExt;
 use meridian_hyperfunctions::BucketRange;
 use meridian_hyperfunctions::failures::refusal;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::zone::Zone;
 
 use super::columns::{Column, numbers};
@@ -160,5 +161,5 @@ fn range_of(settings: &RecordBatch, filling: &Filling, time_type: &DataType) -> 
 }
 
 fn refused(message: impl Into<String>) -> DataFusionError {
-    refusal("22023", message)
+    refusal(INVALID_PARAMETER_VALUE, message)
 }

@@ -16,6 +16,7 @@ use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_na
 use datafusion::logical_expr::{
     Accumulator, AggregateUDF, AggregateUDFImpl, EmitTo, GroupsAccumulator, ReversedUDAF, Signature, Volatility,
 };
+use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::failures::{no_such_function, refusal};
 
@@ -117,7 +118,7 @@ impl Moments {
 }
 
 fn overflow() -> datafusion::common::DataFusionError {
-    refusal("22003", "value out of range: overflow")
+    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow")
 }
 
 impl AggregateUDFImpl for Deviation {

@@ -13,6 +13,7 @@ use arrow::datatypes::{DataType, Field, FieldRef, Int64Type};
 use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::{Accumulator, AggregateUDFImpl, EmitTo, GroupsAccumulator, Signature, Volatility};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, UNDEFINED_FUNCTION};
 
 use crate::failures::refusal;
 
@@ -87,7 +88,7 @@ impl AggregateUDFImpl for EndValue {
     fn accumulator(&self, args: AccumulatorArgs) -> Result<Box<dyn Accumulator>> {
         let (value_type, time_type) = argument_types(&args)?;
         if args.is_distinct {
-            return Err(refusal("0A000", format!("DISTINCT is not supported for {}", self.name())));
+            return Err(refusal(FEATURE_NOT_SUPPORTED, format!("DISTINCT is not supported for {}", self.name())));
         }
         Ok(Box::new(EndAccumulator {
             end: self.end,
@@ -178,7 +179,9 @@ impl Accumulator for EndAccumulator {
         let better = match time.partial_cmp(&self.time) {
             _ if self.time.is_null() => true,
             Some(order) => self.end.replaces(order),
-            None => return Err(refusal("42883", format!("times of type {} have no order", times.data_type()))),
+            None => {
+                return Err(refusal(UNDEFINED_FUNCTION, format!("times of type {} have no order", times.data_type())));
+            }
         };
         if better {
             self.value = ScalarValue::try_from_array(values, row)?;

@@ -11,6 +11,7 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::{no_such_function, refusal};
 use crate::made::check_bytes;
@@ -79,12 +80,13 @@ impl Counts {
         if self.0.len() == buckets {
             return Ok(());
         }
-        Err(refusal("22023", "number of buckets must not change between calls"))
+        Err(refusal(INVALID_PARAMETER_VALUE, "number of buckets must not change between calls"))
     }
 
     fn add(&mut self, bucket: usize, count: i32) -> Result<()> {
         let Some(counted) = self.0.get_mut(bucket) else { return internal_err!("a histogram without bucket {bucket}") };
-        *counted = counted.checked_add(count).ok_or_else(|| refusal("22003", "integer out of range"))?;
+        *counted =
+            counted.checked_add(count).ok_or_else(|| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"))?;
         Ok(())
     }
 }
@@ -100,7 +102,7 @@ impl Accumulator for Counts {
             }
             let (low, high, count) = (lows.value(row), highs.value(row), counts.value(row));
             if low > high {
-                return Err(refusal("22023", "lower bound cannot exceed upper bound"));
+                return Err(refusal(INVALID_PARAMETER_VALUE, "lower bound cannot exceed upper bound"));
             }
             let bucket = double_bucket(values.value(row), low, high, count)?;
             // The number of buckets was checked to be positive.

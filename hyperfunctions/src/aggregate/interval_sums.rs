@@ -11,6 +11,7 @@ use datafusion::common::{DataFusionError, Result, ScalarValue, internal_err, not
 use datafusion::logical_expr::Accumulator;
 use datafusion::logical_expr::function::StateFieldsArgs;
 use datafusion::logical_expr::utils::format_state_name;
+use meridian_proto::sqlstate::DATETIME_FIELD_OVERFLOW;
 
 use crate::failures::refusal;
 use crate::time::bucket::negate;
@@ -51,7 +52,7 @@ impl IntervalSum {
 }
 
 fn out_of_range() -> DataFusionError {
-    refusal("22008", "interval out of range")
+    refusal(DATETIME_FIELD_OVERFLOW, "interval out of range")
 }
 
 impl Accumulator for IntervalSum {

@@ -14,6 +14,7 @@ use datafusion::logical_expr::function::{AccumulatorArgs, StateFieldsArgs};
 use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_name};
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::{no_such_function, refusal};
 use crate::number::numerics::{UNLIMITED, keys};
@@ -263,7 +264,10 @@ fn mode(sorted: &ArrayRef, value_type: &DataType) -> Result<ScalarValue> {
 fn percentiles(kind: Kind, sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
     for fraction in fractions.iter().flatten() {
         if !(0.0..=1.0).contains(fraction) {
-            return Err(refusal("22003", format!("percentile value {fraction} is not between 0 and 1")));
+            return Err(refusal(
+                NUMERIC_VALUE_OUT_OF_RANGE,
+                format!("percentile value {fraction} is not between 0 and 1"),
+            ));
         }
     }
     if kind == Kind::Continuous {
@@ -295,7 +299,7 @@ fn between(sorted: &ArrayRef, fractions: &[Option<f64>]) -> Result<ArrayRef> {
             (values.value(before), values.value(behind));
         let distance = negate(before).and_then(|before| sum(behind, before));
         let found = distance.and_then(|distance| multiply_one(distance, part)).and_then(|part| sum(before, part));
-        found.ok_or_else(|| refusal("22008", "interval out of range"))
+        found.ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "interval out of range"))
     };
     let found = places.map(|place| place.map(value).transpose()).collect::<Result<IntervalMonthDayNanoArray>>()?;
     Ok(Arc::new(found))

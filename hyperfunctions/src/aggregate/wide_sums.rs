@@ -10,6 +10,7 @@ use arrow::datatypes::{DECIMAL256_MAX_PRECISION, DataType, Decimal128Type, Decim
 use datafusion::common::{DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::{Accumulator, EmitTo, GroupsAccumulator};
 use datafusion_functions_aggregate_common::aggregate::groups_accumulator::prim_op::PrimitiveGroupsAccumulator;
+use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
 use crate::failures::refusal;
 
@@ -27,7 +28,7 @@ pub(crate) fn wide_type(summed: &DataType) -> Option<DataType> {
 }
 
 fn narrowed(sum: i256) -> Result<i128> {
-    sum.to_i128().ok_or_else(|| refusal("22003", "numeric field overflow"))
+    sum.to_i128().ok_or_else(|| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow"))
 }
 
 /// The sum of all rows, or of the frame of a window.

@@ -18,6 +18,7 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{ARRAY_SUBSCRIPT_ERROR, NULL_VALUE_NOT_ALLOWED};
 
 use crate::failures::{no_such_function, refusal};
 use crate::made::column_of;
@@ -294,7 +295,7 @@ fn trimmed(lists: &ListArray, counts: &ArrayRef) -> Result<ArrayRef> {
             Some(kept) => Ok(Some(elements.take(kept).collect())),
             None => {
                 let message = format!("number of elements to trim must be between 0 and {}", elements.len());
-                Err(refusal("2202E", message))
+                Err(refusal(ARRAY_SUBSCRIPT_ERROR, message))
             }
         }
     })
@@ -336,7 +337,9 @@ fn positions_of_first(lists: &ListArray, values: &ArrayRef, starts: Option<&Arra
     let starts = starts.map(|starts| starts.as_primitive::<Int32Type>());
     let one = |row: usize| -> Result<Option<i32>> {
         let skipped = match starts {
-            Some(starts) if starts.is_null(row) => return Err(refusal("22004", "initial position must not be null")),
+            Some(starts) if starts.is_null(row) => {
+                return Err(refusal(NULL_VALUE_NOT_ALLOWED, "initial position must not be null"));
+            }
             Some(starts) => usize::try_from(starts.value(row).saturating_sub(1)).unwrap_or(0),
             None => 0,
         };

@@ -23,6 +23,7 @@ use arrow::datatypes::{
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::numeric::Numeric;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
 use self::number_template::NumberTemplate;
 use self::number_writing::write_numeric;
@@ -108,7 +109,7 @@ fn zone_of(columns: &[ArrayRef], row: usize) -> Result<Zone> {
     let Some(zones) = columns.get(2).map(texts_of) else { return Ok(Zone::UTC) };
     match Zone::parse(zones.value(row)) {
         Some(zone) => Ok(zone),
-        None => Err(refusal("22023", format!("time zone \"{}\" not recognized", zones.value(row)))),
+        None => Err(refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{}\" not recognized", zones.value(row)))),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use datafusion::common::Result;
 use meridian_proto::numeric::{Decimal, Natural, Numeric};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_TEXT_REPRESENTATION};
 
 use super::number_template::{NumberTemplate, Pattern};
 use crate::failures::refusal;
@@ -20,7 +21,7 @@ pub(super) fn read(text: &str, template: &NumberTemplate) -> Result<Numeric> {
         None
     };
     if let Some(message) = refused {
-        return Err(refusal("0A000", message));
+        return Err(refusal(FEATURE_NOT_SUPPORTED, message));
     }
     let mut reader = Reader { text, place: 0, template, sign: None, digits: String::new(), point: None };
     for pattern in &template.patterns {
@@ -146,7 +147,10 @@ impl Reader<'_> {
     fn value(&self) -> Result<Numeric> {
         if self.digits.is_empty() {
             let sign = self.sign.unwrap_or(' ');
-            return Err(refusal("22P02", format!("invalid input syntax for type numeric: \"{sign}\"")));
+            return Err(refusal(
+                INVALID_TEXT_REPRESENTATION,
+                format!("invalid input syntax for type numeric: \"{sign}\""),
+            ));
         }
         let digits: Vec<u8> = self.digits.bytes().map(|digit| digit - b'0').collect();
         let scale = self.point.map_or(0, |point| digits.len() - point) as u32;

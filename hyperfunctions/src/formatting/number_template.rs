@@ -2,6 +2,7 @@
 //! other.
 
 use datafusion::common::{DataFusionError, Result};
+use meridian_proto::sqlstate::SYNTAX_ERROR;
 
 use super::time_template::Letters;
 use crate::failures::refusal;
@@ -71,7 +72,7 @@ const WORDS: &[&str] =
     &[",", ".", "0", "9", "B", "C", "D", "EEEE", "FM", "G", "L", "MI", "PL", "PR", "RN", "SG", "SP", "S", "TH", "V"];
 
 fn wrong(message: &str) -> DataFusionError {
-    refusal("42601", message)
+    refusal(SYNTAX_ERROR, message)
 }
 
 impl NumberTemplate {

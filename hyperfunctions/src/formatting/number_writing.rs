@@ -5,6 +5,7 @@
 
 use datafusion::common::Result;
 use meridian_proto::numeric::{self, Numeric};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use super::number_template::{Anchor, NumberTemplate, Pattern};
 use super::time_template::Letters;
@@ -29,7 +30,7 @@ pub(super) fn write_numeric(value: &Numeric, template: &NumberTemplate) -> Resul
         Numeric::NegInfinity => (f64::NEG_INFINITY, "infinity"),
     };
     if template.is_roman {
-        return Err(refusal("0A000", format!("cannot convert {name} to integer")));
+        return Err(refusal(FEATURE_NOT_SUPPORTED, format!("cannot convert {name} to integer")));
     }
     write_float(special, usize::MAX, template)
 }
@@ -53,7 +54,8 @@ impl Decimal {
     fn write(&self, template: &NumberTemplate) -> Result<String> {
         if template.is_roman {
             let whole = self.rounded(0, 0).signed();
-            let whole = whole.parse::<i32>().map_err(|_| refusal("22003", "integer out of range"))?;
+            let whole =
+                whole.parse::<i32>().map_err(|_| refusal(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range"))?;
             return Ok(write_roman(whole.into(), template));
         }
         if template.is_scientific {

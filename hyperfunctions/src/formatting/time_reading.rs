@@ -2,6 +2,9 @@
 
 use datafusion::common::{DataFusionError, Result};
 use meridian_proto::calendar::{date_of, days_of, month_days};
+use meridian_proto::sqlstate::{
+    DATETIME_FIELD_OVERFLOW, FEATURE_NOT_SUPPORTED, INVALID_DATETIME_FORMAT, INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 
@@ -94,12 +97,12 @@ impl Moment {
     /// Days since 1970-01-01.
     pub(super) fn date(&self, text: &str) -> Result<i32> {
         let days = i32::try_from(self.days).ok().filter(|_| DAYS_RANGE.contains(&self.days));
-        days.ok_or_else(|| refusal("22008", format!("date out of range: \"{text}\"")))
+        days.ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, format!("date out of range: \"{text}\"")))
     }
 }
 
 fn invalid(message: impl Into<String>) -> DataFusionError {
-    refusal("22007", message)
+    refusal(INVALID_DATETIME_FORMAT, message)
 }
 
 pub(super) fn read(text: &str, template: &[Node]) -> Result<Moment> {
@@ -226,7 +229,7 @@ impl Reader<'_> {
             }
             Part::ZoneName | Part::Offset => {
                 let message = format!("formatting field \"{}\" is only supported in to_char", field.keyword);
-                return Err(refusal("0A000", message));
+                return Err(refusal(FEATURE_NOT_SUPPORTED, message));
             }
             Part::ZoneHour => self.zone_sign(),
             Part::YearWithComma => {
@@ -330,7 +333,7 @@ impl Reader<'_> {
         }
         if i32::try_from(value).is_err() {
             let message = format!("value for \"{}\" in source string is out of range", field.keyword);
-            return Err(refusal("22008", message));
+            return Err(refusal(DATETIME_FIELD_OVERFLOW, message));
         }
         self.place += blanks + length;
         Ok((value, self.place - start))
@@ -434,13 +437,16 @@ fn near_2020(year: i64) -> i64 {
 
 impl Parts {
     fn moment(&self, text: &str) -> Result<Moment> {
-        let overflow = || refusal("22008", format!("date/time field value out of range: \"{text}\""));
+        let overflow = || refusal(DATETIME_FIELD_OVERFLOW, format!("date/time field value out of range: \"{text}\""));
         let us = self.time_us()?;
         let date = self.date()?;
         let offset_seconds = match self.zone_sign {
             0 => None,
             _ if !(0..=ZONE_HOURS_MAX).contains(&self.zone_hour) || !(0..60).contains(&self.zone_minute) => {
-                return Err(refusal("22009", format!("time zone displacement out of range: \"{text}\"")));
+                return Err(refusal(
+                    INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+                    format!("time zone displacement out of range: \"{text}\""),
+                ));
             }
             sign => Some(sign * (self.zone_hour * 3600 + self.zone_minute * 60)),
         };

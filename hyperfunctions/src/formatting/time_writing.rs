@@ -3,6 +3,7 @@
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::common::Result;
 use meridian_proto::calendar::{date_of, days_of, weekday};
+use meridian_proto::sqlstate::INVALID_DATETIME_FORMAT;
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 
@@ -105,7 +106,7 @@ impl Moment {
 
     fn field(&self, field: &Field) -> Result<String> {
         if self.is_interval && is_of_dates(field.part) {
-            return Err(refusal("22007", "invalid format specification for an interval value"));
+            return Err(refusal(INVALID_DATETIME_FORMAT, "invalid format specification for an interval value"));
         }
         Ok(match self.name(field) {
             Some(name) => name,

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, AsArray, StringArray};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::{ARRAY_SUBSCRIPT_ERROR, INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use super::value::write_string;
 use crate::failures::refusal;
@@ -58,7 +59,7 @@ fn arrays(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
     if !columns.len().is_multiple_of(2) {
-        return Err(refusal("22023", "argument list must have even number of elements"));
+        return Err(refusal(INVALID_PARAMETER_VALUE, "argument list must have even number of elements"));
     }
     let values: Vec<_> = columns.iter().map(texts_of).collect();
     let mut made = Texts::with_rows(columns[0].len());
@@ -66,7 +67,10 @@ fn objects(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let mut object = Object::default();
         for (place, pair) in values.chunks_exact(2).enumerate() {
             if pair[0].is_null(row) {
-                return Err(refusal("22023", format!("argument {}: key must not be null", place * 2 + 1)));
+                return Err(refusal(
+                    INVALID_PARAMETER_VALUE,
+                    format!("argument {}: key must not be null", place * 2 + 1),
+                ));
             }
             object.insert(pair[0].value(row), value_of(pair[1], row).to_owned());
         }
@@ -109,7 +113,7 @@ fn string_of(text: Option<&str>) -> String {
 }
 
 fn null_key() -> datafusion::common::DataFusionError {
-    refusal("22004", "null value not allowed for object key")
+    refusal(NULL_VALUE_NOT_ALLOWED, "null value not allowed for object key")
 }
 
 /// Builds objects from arrays of alternating keys and values, such as `{a,1,b,2}`.
@@ -119,7 +123,7 @@ fn of_pairs(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let texts = lists.value(row);
         let texts: Vec<_> = texts_of(&texts).iter().collect();
         if !texts.len().is_multiple_of(2) {
-            return Err(refusal("2202E", "array must have even number of elements"));
+            return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "array must have even number of elements"));
         }
         for pair in texts.chunks_exact(2) {
             object.insert(pair[0].ok_or_else(null_key)?, string_of(pair[1]));
@@ -133,7 +137,7 @@ fn of_keys_and_texts(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each_object(columns, |row, object| {
         let (keys, values) = (keys.value(row), values.value(row));
         if keys.len() != values.len() {
-            return Err(refusal("2202E", "mismatched array dimensions"));
+            return Err(refusal(ARRAY_SUBSCRIPT_ERROR, "mismatched array dimensions"));
         }
         for (key, value) in texts_of(&keys).iter().zip(texts_of(&values)) {
             object.insert(key.ok_or_else(null_key)?, string_of(value));
@@ -148,7 +152,7 @@ fn of_lists(columns: &[ArrayRef]) -> Result<ArrayRef> {
     each_object(columns, |row, object| {
         let (keys, values) = (keys.value(row), values.value(row));
         for (key, value) in texts_of(&keys).iter().zip(texts_of(&values)) {
-            let key = key.ok_or_else(|| refusal("22023", "field name must not be null"))?;
+            let key = key.ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, "field name must not be null"))?;
             object.insert(key, value.unwrap_or("null").to_owned());
         }
         Ok(())

@@ -6,6 +6,7 @@ use arrow::array::{ArrayRef, AsArray};
 use arrow::datatypes::Int32Type;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
 use super::edited;
 use super::value::{Json, Quoted, find_key, parse};
@@ -55,7 +56,7 @@ fn concat<'a>(left: Json<'a>, right: Json<'a>) -> Json<'a> {
 }
 
 fn from_scalar() -> DataFusionError {
-    refusal("22023", "cannot delete from scalar")
+    refusal(INVALID_PARAMETER_VALUE, "cannot delete from scalar")
 }
 
 fn without_element(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -67,7 +68,7 @@ fn without_element(columns: &[ArrayRef]) -> Result<ArrayRef> {
             }
             Ok(Some(Json::Array(elements)))
         }
-        Json::Object(_) => Err(refusal("22023", "cannot delete from object using integer index")),
+        Json::Object(_) => Err(refusal(INVALID_PARAMETER_VALUE, "cannot delete from object using integer index")),
         _ => Err(from_scalar()),
     })
 }

@@ -9,6 +9,7 @@ use arrow::array::{Array, ArrayRef, AsArray, Int32Array, ListBuilder, StringArra
 use arrow::datatypes::Int64Type;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
 use super::value::{Json, Quoted, parse};
 use crate::failures::refusal;
@@ -181,8 +182,10 @@ fn lengths(columns: &[ArrayRef]) -> Result<ArrayRef> {
         match text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')) {
             // A text has at most 2^30 bytes, so the count fits an i32.
             Some(inside) => Ok(Some(pieces(inside).count() as i32)),
-            None if text.starts_with('{') => Err(refusal("22023", "cannot get array length of a non-array")),
-            None => Err(refusal("22023", "cannot get array length of a scalar")),
+            None if text.starts_with('{') => {
+                Err(refusal(INVALID_PARAMETER_VALUE, "cannot get array length of a non-array"))
+            }
+            None => Err(refusal(INVALID_PARAMETER_VALUE, "cannot get array length of a scalar")),
         }
     };
     Ok(Arc::new(texts_of(&columns[0]).iter().map(one).collect::<Result<Int32Array>>()?))
@@ -207,7 +210,7 @@ fn elements(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
     let inside = text.strip_prefix('[').and_then(|rest| rest.strip_suffix(']'));
     let Some(inside) = inside else {
         let what = if text.starts_with('{') { "an object" } else { "a scalar" };
-        return Err(refusal("22023", format!("cannot extract elements from {what}")));
+        return Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot extract elements from {what}")));
     };
     pieces(inside).for_each(take);
     Ok(())
@@ -215,11 +218,15 @@ fn elements(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
 
 fn keys(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
     let what = if text.starts_with('[') { "an array" } else { "a scalar" };
-    members(text, || refusal("22023", format!("cannot call jsonb_object_keys on {what}")), |key, _| take(key))
+    members(
+        text,
+        || refusal(INVALID_PARAMETER_VALUE, format!("cannot call jsonb_object_keys on {what}")),
+        |key, _| take(key),
+    )
 }
 
 fn values(text: &str, take: &mut dyn FnMut(&str)) -> Result<()> {
-    members(text, || refusal("22023", "cannot call jsonb_each on a non-object"), |_, value| take(value))
+    members(text, || refusal(INVALID_PARAMETER_VALUE, "cannot call jsonb_each on a non-object"), |_, value| take(value))
 }
 
 fn members(text: &str, refused: impl Fn() -> DataFusionError, mut take: impl FnMut(&str, &str)) -> Result<()> {

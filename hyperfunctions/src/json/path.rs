@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::{ArrayRef, AsArray};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION, NULL_VALUE_NOT_ALLOWED};
 
 use super::edit::element_place;
 use super::edited;
@@ -62,7 +63,7 @@ fn changed<'a>(columns: &'a [ArrayRef], change: impl Fn(usize) -> Result<Change<
         let change = change(row)?;
         if value.is_scalar() {
             let verb = if matches!(change, Change::Delete) { "delete" } else { "set" };
-            return Err(refusal("22023", format!("cannot {verb} path in scalar")));
+            return Err(refusal(INVALID_PARAMETER_VALUE, format!("cannot {verb} path in scalar")));
         }
         let steps = paths.value(row);
         let steps: Vec<Option<&str>> = texts_of(&steps).iter().collect();
@@ -76,14 +77,14 @@ fn change_at<'a>(value: Json<'a>, steps: &[Option<&str>], position: usize, chang
         return Ok(value);
     }
     let Some((Some(step), rest)) = steps.split_first() else {
-        return Err(refusal("22004", format!("path element at position {position} is null")));
+        return Err(refusal(NULL_VALUE_NOT_ALLOWED, format!("path element at position {position} is null")));
     };
     match value {
         Json::Object(members) => change_member(members, &Quoted::new(step), rest, position, change).map(Json::Object),
         Json::Array(elements) => {
             let Ok(index) = step.trim().parse::<i32>() else {
                 let message = format!("path element at position {position} is not an integer: \"{step}\"");
-                return Err(refusal("22P02", message));
+                return Err(refusal(INVALID_TEXT_REPRESENTATION, message));
             };
             change_element(elements, index, rest, position, change).map(Json::Array)
         }
@@ -109,7 +110,7 @@ fn change_member<'a>(
             members.remove(place);
         }
         (Ok(place), Change::Set { new, .. }) => members[place].1 = new,
-        (Ok(_), Change::Insert { .. }) => return Err(refusal("22023", "cannot replace existing key")),
+        (Ok(_), Change::Insert { .. }) => return Err(refusal(INVALID_PARAMETER_VALUE, "cannot replace existing key")),
         (Err(place), Change::Set { new, creates: true } | Change::Insert { new, .. }) if rest.is_empty() => {
             let key = Quoted(key.0.clone().into_owned().into());
             members.insert(place, (key, new));

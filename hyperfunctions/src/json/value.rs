@@ -4,6 +4,7 @@ use std::borrow::Cow;
 use std::cmp::Ordering;
 
 use datafusion::common::{Result, internal_err};
+use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 
 use crate::failures::refusal;
 
@@ -180,7 +181,7 @@ impl<'a> Reader<'a> {
 
     fn value(&mut self, depth: usize) -> Result<Json<'a>> {
         if depth > DEPTH_MAX {
-            return Err(refusal("54001", "stack depth limit exceeded"));
+            return Err(refusal(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded"));
         }
         Ok(match self.rest.as_bytes().first() {
             Some(b'{') => self.object(depth + 1)?,

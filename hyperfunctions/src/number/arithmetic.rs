@@ -10,6 +10,7 @@ use arrow::datatypes::{ArrowPrimitiveType, DataType, Decimal128Type, Float32Type
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_proto::numeric::write_text;
+use meridian_proto::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::{no_such_function, refusal};
 use crate::properties::Properties;
@@ -233,11 +234,11 @@ where
         let (value, a, b): (f64, f64, f64) =
             (results.value(row).into(), left.value(row).into(), right.value(row).into());
         if value.is_infinite() && a.is_finite() && b.is_finite() {
-            return Err(refusal("22003", "value out of range: overflow"));
+            return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
         }
         // An infinite divisor gives an exact zero.
         if scales && value == 0.0 && a != 0.0 && (operation == Operation::FloatDivide || b != 0.0) && !b.is_infinite() {
-            return Err(refusal("22003", "value out of range: underflow"));
+            return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow"));
         }
     }
     Ok(())
@@ -250,9 +251,10 @@ fn doubles_of_unlimited(values: &LargeBinaryArray) -> Result<ArrayRef> {
         write_text(bytes, &mut text);
         let text = String::from_utf8_lossy(&text);
         match text.parse::<f64>() {
-            Ok(double) if double.is_infinite() && !text.ends_with("Infinity") => {
-                Err(refusal("22003", format!("\"{text}\" is out of range for type double precision")))
-            }
+            Ok(double) if double.is_infinite() && !text.ends_with("Infinity") => Err(refusal(
+                NUMERIC_VALUE_OUT_OF_RANGE,
+                format!("\"{text}\" is out of range for type double precision"),
+            )),
             Ok(double) => Ok(double),
             Err(_) => internal_err!("bytes that are no numeric"),
         }
@@ -277,9 +279,13 @@ fn reals(values: &ArrayRef) -> Result<ArrayRef> {
     let real = |double: f64| {
         let real = double as f32;
         if real.is_infinite() && double.is_finite() {
-            return Err(refusal("22003", "value out of range: overflow"));
+            return Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow"));
         }
-        if real == 0.0 && double != 0.0 { Err(refusal("22003", "value out of range: underflow")) } else { Ok(real) }
+        if real == 0.0 && double != 0.0 {
+            Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow"))
+        } else {
+            Ok(real)
+        }
     };
     let reals: Float32Array = values.as_primitive::<Float64Type>().try_unary(real)?;
     Ok(Arc::new(reals))
@@ -329,7 +335,7 @@ where
         let (divisor, dividend): (f64, f64) = ((*value).into(), left[row].into());
         divisor == 0.0 && !dividend.is_nan() && valid(row)
     };
-    if right.iter().enumerate().any(is_zero) { Err(refusal("22012", "division by zero")) } else { Ok(()) }
+    if right.iter().enumerate().any(is_zero) { Err(refusal(DIVISION_BY_ZERO, "division by zero")) } else { Ok(()) }
 }
 
 fn round(values: &ArrayRef) -> Result<ArrayRef> {

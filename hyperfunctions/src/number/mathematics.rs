@@ -10,6 +10,9 @@ use arrow::datatypes::Float64Type;
 use arrow::error::ArrowError;
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::{
+    DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_LOGARITHM, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE,
+};
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms};
@@ -20,9 +23,9 @@ use crate::number::powers::whole_powers;
 type Fault = (&'static str, &'static str);
 type Outcome = std::result::Result<f64, Fault>;
 
-const OVERFLOW: Fault = ("22003", "value out of range: overflow");
-const UNDERFLOW: Fault = ("22003", "value out of range: underflow");
-const OUT_OF_RANGE: Fault = ("22003", "input is out of range");
+const OVERFLOW: Fault = (NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: overflow");
+const UNDERFLOW: Fault = (NUMERIC_VALUE_OUT_OF_RANGE, "value out of range: underflow");
+const OUT_OF_RANGE: Fault = (NUMERIC_VALUE_OUT_OF_RANGE, "input is out of range");
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     macro_rules! of_one {
@@ -98,7 +101,11 @@ fn pairs(columns: &[ArrayRef], function: fn(f64, f64) -> Outcome) -> Result<Arra
 }
 
 fn square_root(value: f64) -> Outcome {
-    if value < 0.0 { Err(("2201F", "cannot take square root of a negative number")) } else { Ok(value.sqrt()) }
+    if value < 0.0 {
+        Err((INVALID_ARGUMENT_FOR_POWER_FUNCTION, "cannot take square root of a negative number"))
+    } else {
+        Ok(value.sqrt())
+    }
 }
 
 fn exponential(value: f64) -> Outcome {
@@ -109,9 +116,13 @@ fn exponential(value: f64) -> Outcome {
 /// Checks that a value has a logarithm.
 fn defined_logarithm(value: f64) -> Outcome {
     if value == 0.0 {
-        return Err(("2201E", "cannot take logarithm of zero"));
+        return Err((INVALID_ARGUMENT_FOR_LOGARITHM, "cannot take logarithm of zero"));
     }
-    if value < 0.0 { Err(("2201E", "cannot take logarithm of a negative number")) } else { Ok(value) }
+    if value < 0.0 {
+        Err((INVALID_ARGUMENT_FOR_LOGARITHM, "cannot take logarithm of a negative number"))
+    } else {
+        Ok(value)
+    }
 }
 
 fn common_logarithm(value: f64) -> Outcome {
@@ -121,7 +132,7 @@ fn common_logarithm(value: f64) -> Outcome {
 /// The logarithm of `value` to `base`.
 fn logarithm(base: f64, value: f64) -> Outcome {
     let (base, value) = (defined_logarithm(base)?, defined_logarithm(value)?);
-    if base == 1.0 { Err(("22012", "division by zero")) } else { Ok(logarithm_to(base, value)) }
+    if base == 1.0 { Err((DIVISION_BY_ZERO, "division by zero")) } else { Ok(logarithm_to(base, value)) }
 }
 
 /// Uses the standard library's more exact functions for the bases 2 and 10.
@@ -137,10 +148,13 @@ fn logarithm_to(base: f64, value: f64) -> f64 {
 
 fn power(base: f64, exponent: f64) -> Outcome {
     if base == 0.0 && exponent < 0.0 {
-        return Err(("2201F", "zero raised to a negative power is undefined"));
+        return Err((INVALID_ARGUMENT_FOR_POWER_FUNCTION, "zero raised to a negative power is undefined"));
     }
     if base < 0.0 && exponent.floor() != exponent && !exponent.is_nan() {
-        return Err(("2201F", "a negative number raised to a non-integer power yields a complex result"));
+        return Err((
+            INVALID_ARGUMENT_FOR_POWER_FUNCTION,
+            "a negative number raised to a non-integer power yields a complex result",
+        ));
     }
     let result = base.powf(exponent);
     if base.is_finite() && exponent.is_finite() && base != 0.0 { ranged(result) } else { Ok(result) }

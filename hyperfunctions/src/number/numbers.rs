@@ -9,6 +9,7 @@ use arrow::datatypes::{
 use datafusion::common::{DataFusionError, Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::numeric::{ceiling, floor};
+use meridian_proto::sqlstate::{DIVISION_BY_ZERO, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms};
@@ -117,7 +118,7 @@ fn scale_of(column: &ArrayRef) -> Result<u32> {
 }
 
 fn out_of_range() -> DataFusionError {
-    refusal("22003", "numeric value out of range")
+    refusal(NUMERIC_VALUE_OUT_OF_RANGE, "numeric value out of range")
 }
 
 fn fitting(value: i256) -> Result<i128> {
@@ -157,7 +158,7 @@ fn quotients(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let dividend = scaled(mantissa(left, row), right_scale.saturating_sub(left_scale))?;
         let divisor = scaled(mantissa(right, row), left_scale.saturating_sub(right_scale))?;
         if divisor == i256::ZERO {
-            return Err(refusal("22012", "division by zero"));
+            return Err(refusal(DIVISION_BY_ZERO, "division by zero"));
         }
         fitting(dividend.wrapping_div(divisor)).map(Some)
     };
@@ -171,7 +172,7 @@ where
     let (left, right) = (columns[0].as_primitive::<T>(), columns[1].as_primitive::<T>());
     let value = |(a, b): (Option<T::Native>, Option<T::Native>)| -> Result<Option<T::Native>> {
         let Some((a, b)) = a.zip(b) else { return Ok(None) };
-        let out_of_range = |_| refusal("22003", format!("{type_name} out of range"));
+        let out_of_range = |_| refusal(NUMERIC_VALUE_OUT_OF_RANGE, format!("{type_name} out of range"));
         T::Native::try_from(one(a.into(), b.into())).map(Some).map_err(out_of_range)
     };
     let values = left.iter().zip(right.iter()).map(value).collect::<Result<Vec<_>>>()?;
@@ -193,7 +194,9 @@ fn lcm(a: i128, b: i128) -> i128 {
 fn factorials(columns: &[ArrayRef]) -> Result<ArrayRef> {
     let one = |value: Option<i64>| match value {
         None => Ok(None),
-        Some(value) if value < 0 => Err(refusal("22003", "factorial of a negative number is undefined")),
+        Some(value) if value < 0 => {
+            Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "factorial of a negative number is undefined"))
+        }
         Some(value) if value > FACTORIAL_MAX => Err(out_of_range()),
         Some(value) => Ok(Some((1..=i128::from(value)).product())),
     };

@@ -8,6 +8,7 @@ use arrow::datatypes::{DataType, Decimal128Type, Decimal256Type, Field, Int16Typ
 use datafusion::common::{DataFusionError, Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::numeric::{Decimal, Fault, Natural, Numeric, decode, encode, key};
+use meridian_proto::sqlstate::{DIVISION_BY_ZERO, INVALID_ARGUMENT_FOR_POWER_FUNCTION, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::types::{NUMERIC_UNLIMITED, SqlType};
 
 use crate::failures::refusal;
@@ -65,9 +66,9 @@ pub fn numeric_function(name: &str) -> Arc<ScalarUDF> {
 
 pub(crate) fn refused(fault: Fault) -> DataFusionError {
     let sqlstate = match fault {
-        Fault::DivisionByZero => "22012",
-        Fault::Overflow => "22003",
-        Fault::RootOfNegative => "2201F",
+        Fault::DivisionByZero => DIVISION_BY_ZERO,
+        Fault::Overflow => NUMERIC_VALUE_OUT_OF_RANGE,
+        Fault::RootOfNegative => INVALID_ARGUMENT_FOR_POWER_FUNCTION,
     };
     refusal(sqlstate, fault.to_string())
 }

@@ -4,6 +4,7 @@ use arrow::array::{Array, ArrayRef, AsArray};
 use arrow::datatypes::Int64Type;
 use datafusion::common::Result;
 use meridian_proto::numeric::{Fault, Numeric, round};
+use meridian_proto::sqlstate::INVALID_ARGUMENT_FOR_POWER_FUNCTION;
 
 use crate::failures::refusal;
 use crate::number::numerics::{Numbers, collect, refused};
@@ -18,7 +19,7 @@ pub(crate) fn whole_powers(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let Some(exponent) = exponent.filter(|_| columns[0].is_valid(row)) else { return Ok(None) };
         let base = bases.value(row)?;
         if exponent < 0 && base != Numeric::NaN && base.sign() == 0 {
-            return Err(refusal("2201F", "zero raised to a negative power is undefined"));
+            return Err(refusal(INVALID_ARGUMENT_FOR_POWER_FUNCTION, "zero raised to a negative power is undefined"));
         }
         power(&base, exponent).map(Some).map_err(refused)
     }))

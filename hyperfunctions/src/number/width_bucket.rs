@@ -9,6 +9,9 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::logical_expr::type_coercion::binary::comparison_coercion;
 use meridian_proto::numeric::Numeric;
+use meridian_proto::sqlstate::{
+    INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, NULL_VALUE_NOT_ALLOWED, NUMERIC_VALUE_OUT_OF_RANGE,
+};
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms};
@@ -40,14 +43,17 @@ fn double_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
 pub(crate) fn double_bucket(value: f64, low: f64, high: f64, count: i32) -> Result<i32> {
     check_count(count)?;
     if value.is_nan() || low.is_nan() || high.is_nan() {
-        return Err(refusal("2201G", "operand, lower bound, and upper bound cannot be NaN"));
+        return Err(refusal(
+            INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+            "operand, lower bound, and upper bound cannot be NaN",
+        ));
     }
     if low.is_infinite() || high.is_infinite() {
-        return Err(refusal("2201G", "lower and upper bounds must be finite"));
+        return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower and upper bounds must be finite"));
     }
     let (value, low, high) = if low < high { (value, low, high) } else { (-value, -low, -high) };
     if low == high {
-        return Err(refusal("2201G", "lower bound cannot equal upper bound"));
+        return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower bound cannot equal upper bound"));
     }
     if value < low {
         return Ok(0);
@@ -65,13 +71,17 @@ pub(crate) fn double_bucket(value: f64, low: f64, high: f64, count: i32) -> Resu
 }
 
 fn check_count(count: i32) -> Result<()> {
-    if count <= 0 { Err(refusal("2201G", "count must be greater than zero")) } else { Ok(()) }
+    if count <= 0 {
+        Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "count must be greater than zero"))
+    } else {
+        Ok(())
+    }
 }
 
 fn behind(count: i32) -> Result<i32> {
     match count.checked_add(1) {
         Some(bucket) => Ok(bucket),
-        None => Err(refusal("22003", "integer out of range")),
+        None => Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range")),
     }
 }
 
@@ -90,15 +100,18 @@ fn numeric_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
 fn numeric_bucket(value: &Numeric, low: &Numeric, high: &Numeric, count: i32) -> Result<i32> {
     check_count(count)?;
     if [value, low, high].contains(&&Numeric::NaN) {
-        return Err(refusal("2201G", "operand, lower bound, and upper bound cannot be NaN"));
+        return Err(refusal(
+            INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION,
+            "operand, lower bound, and upper bound cannot be NaN",
+        ));
     }
     if !matches!((low, high), (Numeric::Finite(_), Numeric::Finite(_))) {
-        return Err(refusal("2201G", "lower and upper bounds must be finite"));
+        return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower and upper bounds must be finite"));
     }
     let width = high.minus(low).map_err(refused)?;
     let distance = value.minus(low).map_err(refused)?;
     let (width, distance) = match width.sign() {
-        0 => return Err(refusal("2201G", "lower bound cannot equal upper bound")),
+        0 => return Err(refusal(INVALID_ARGUMENT_FOR_WIDTH_BUCKET_FUNCTION, "lower bound cannot equal upper bound")),
         1.. => (width, distance),
         _ => (width.negated(), distance.negated()),
     };
@@ -133,7 +146,7 @@ fn listed_buckets(columns: &[ArrayRef]) -> Result<ArrayRef> {
         }
         let places = offsets[row] as usize..offsets[row + 1] as usize;
         if places.clone().any(|place| limits.is_null(place)) {
-            return Err(refusal("22004", "thresholds array must not contain NULLs"));
+            return Err(refusal(NULL_VALUE_NOT_ALLOWED, "thresholds array must not contain NULLs"));
         }
         Ok(Some(places.take_while(|place| compare(row, *place).is_ge()).count() as i32))
     };

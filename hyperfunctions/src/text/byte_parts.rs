@@ -7,6 +7,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BinaryArray, Int32Array, Int64Array
 use arrow::datatypes::Int32Type;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::{ARRAY_SUBSCRIPT_ERROR, CHARACTER_NOT_IN_REPERTOIRE, INVALID_PARAMETER_VALUE};
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
@@ -25,7 +26,7 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 fn place_of(bytes: &[u8], index: i32) -> Result<usize> {
     let place = usize::try_from(index).ok().filter(|place| *place < bytes.len());
     let last = bytes.len() as i64 - 1;
-    place.ok_or_else(|| refusal("2202E", format!("index {index} out of valid range, 0..{last}")))
+    place.ok_or_else(|| refusal(ARRAY_SUBSCRIPT_ERROR, format!("index {index} out of valid range, 0..{last}")))
 }
 
 fn get(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -64,7 +65,11 @@ fn count(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn check_encoding(name: &str, which: &str) -> Result<()> {
     let is_known = ["utf8", "utf-8", "unicode"].iter().any(|known| name.eq_ignore_ascii_case(known));
-    if is_known { Ok(()) } else { Err(refusal("22023", format!("invalid {which} encoding name \"{name}\""))) }
+    if is_known {
+        Ok(())
+    } else {
+        Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid {which} encoding name \"{name}\"")))
+    }
 }
 
 fn convert_from(columns: &[ArrayRef]) -> Result<ArrayRef> {
@@ -77,7 +82,7 @@ fn convert_from(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let bytes = values.value(row);
         std::str::from_utf8(bytes).map(Some).map_err(|error| {
             let wrong = bytes.get(error.valid_up_to()).copied().unwrap_or_default();
-            refusal("22021", format!("invalid byte sequence for encoding \"UTF8\": 0x{wrong:02x}"))
+            refusal(CHARACTER_NOT_IN_REPERTOIRE, format!("invalid byte sequence for encoding \"UTF8\": 0x{wrong:02x}"))
         })
     };
     Ok(Arc::new((0..columns[0].len()).map(one).collect::<Result<StringArray>>()?))

@@ -7,6 +7,8 @@ use arrow::array::{ArrayRef, AsArray, BinaryArray, Int32Array, StringArray};
 use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_proto::bytea::unescape;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION};
 
 use crate::failures::{no_such_function, refusal};
 use crate::made::column_of;
@@ -135,7 +137,7 @@ fn parse_encoding(name: &str) -> Result<Encoding> {
         "hex" => Ok(Encoding::Hex),
         "base64" => Ok(Encoding::Base64),
         "escape" => Ok(Encoding::Escape),
-        _ => Err(refusal("22023", format!("unrecognized encoding: \"{name}\""))),
+        _ => Err(refusal(INVALID_PARAMETER_VALUE, format!("unrecognized encoding: \"{name}\""))),
     }
 }
 
@@ -181,7 +183,8 @@ fn decode(text: &str, name: &str) -> Result<Vec<u8>> {
     match parse_encoding(name)? {
         Encoding::Hex => decode_hex(text),
         Encoding::Base64 => decode_base64(text),
-        Encoding::Escape => decode_escape(text.as_bytes()),
+        Encoding::Escape => unescape(text.as_bytes())
+            .ok_or_else(|| refusal(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type bytea")),
     }
 }
 
@@ -194,11 +197,11 @@ fn decode_hex(text: &str) -> Result<Vec<u8>> {
     for c in text.chars().filter(|c| !is_blank(*c)) {
         match c.to_digit(16) {
             Some(digit) => digits.push(digit as u8),
-            None => return Err(refusal("22023", format!("invalid hexadecimal digit: \"{c}\""))),
+            None => return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid hexadecimal digit: \"{c}\""))),
         }
     }
     if digits.len() % 2 == 1 {
-        return Err(refusal("22023", "invalid hexadecimal data: odd number of digits"));
+        return Err(refusal(INVALID_PARAMETER_VALUE, "invalid hexadecimal data: odd number of digits"));
     }
     Ok(digits.chunks(2).map(|pair| pair[0] << 4 | pair[1]).collect())
 }
@@ -208,7 +211,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>> {
     for c in text.chars().filter(|c| !is_blank(*c)) {
         let digit = if c == '=' {
             if digits < 2 {
-                return Err(refusal("22023", "unexpected \"=\" while decoding base64 sequence"));
+                return Err(refusal(INVALID_PARAMETER_VALUE, "unexpected \"=\" while decoding base64 sequence"));
             }
             padding += 1;
             0
@@ -218,7 +221,7 @@ fn decode_base64(text: &str) -> Result<Vec<u8>> {
                 Some(place) => place as u32,
                 None => {
                     return Err(refusal(
-                        "22023",
+                        INVALID_PARAMETER_VALUE,
                         format!("invalid symbol \"{c}\" found while decoding base64 sequence"),
                     ));
                 }
@@ -233,32 +236,9 @@ fn decode_base64(text: &str) -> Result<Vec<u8>> {
         }
     }
     if digits != 0 {
-        return Err(refusal("22023", "invalid base64 end sequence"));
+        return Err(refusal(INVALID_PARAMETER_VALUE, "invalid base64 end sequence"));
     }
     Ok(bytes)
-}
-
-fn decode_escape(text: &[u8]) -> Result<Vec<u8>> {
-    let mut bytes = Vec::with_capacity(text.len());
-    let mut rest = text;
-    loop {
-        match rest {
-            [] => return Ok(bytes),
-            [b'\\', b'\\', after @ ..] => {
-                bytes.push(b'\\');
-                rest = after;
-            }
-            [b'\\', a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', after @ ..] => {
-                bytes.push((a - b'0') << 6 | (b - b'0') << 3 | (c - b'0'));
-                rest = after;
-            }
-            [b'\\', ..] => return Err(refusal("22P02", "invalid input syntax for type bytea")),
-            [byte, after @ ..] => {
-                bytes.push(*byte);
-                rest = after;
-            }
-        }
-    }
 }
 
 #[cfg(test)]

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef, Int32Array, ListBuilder, StringArray, StringBuilder};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use regex::Captures;
 
 use crate::failures::refusal;
@@ -120,10 +121,10 @@ fn parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let start = start_of(text, integer(columns, 2, row, 1))?;
         let number = integer(columns, 3, row, 1);
         let Some(skipped) = usize::try_from(number).ok().and_then(|number| number.checked_sub(1)) else {
-            return Err(refusal("22023", format!("invalid value for parameter \"n\": {number}")));
+            return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"n\": {number}")));
         };
         let group = usize::try_from(integer(columns, 5, row, 0))
-            .map_err(|_| refusal("22023", "invalid value for parameter \"subexpr\""))?;
+            .map_err(|_| refusal(INVALID_PARAMETER_VALUE, "invalid value for parameter \"subexpr\""))?;
         let found = matches_from(&pattern.regex, text, start).nth(skipped);
         Ok(found.and_then(|captures| captures.get(group).map(|found| found.as_str().to_owned())))
     });
@@ -141,15 +142,20 @@ fn places(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let start = start_of(text, integer(columns, 2, row, 1))?;
         let number = integer(columns, 3, row, 1);
         let Some(skipped) = usize::try_from(number).ok().and_then(|number| number.checked_sub(1)) else {
-            return Err(refusal("22023", format!("invalid value for parameter \"n\": {number}")));
+            return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"n\": {number}")));
         };
         let is_end = match integer(columns, 4, row, 0) {
             0 => false,
             1 => true,
-            other => return Err(refusal("22023", format!("invalid value for parameter \"endoption\": {other}"))),
+            other => {
+                return Err(refusal(
+                    INVALID_PARAMETER_VALUE,
+                    format!("invalid value for parameter \"endoption\": {other}"),
+                ));
+            }
         };
         let group = usize::try_from(integer(columns, 6, row, 0))
-            .map_err(|_| refusal("22023", "invalid value for parameter \"subexpr\""))?;
+            .map_err(|_| refusal(INVALID_PARAMETER_VALUE, "invalid value for parameter \"subexpr\""))?;
         let found = matches_from(&pattern.regex, text, start).nth(skipped);
         let found = found.and_then(|captures| captures.get(group));
         let byte = found.map(|found| if is_end { found.end() } else { found.start() });

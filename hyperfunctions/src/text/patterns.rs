@@ -10,6 +10,7 @@ use arrow::array::{Array, ArrayRef, AsArray, BooleanArray, ListBuilder, StringAr
 use arrow::datatypes::Int32Type;
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_REGULAR_EXPRESSION};
 use regex::{Captures, Regex, RegexBuilder};
 
 use crate::failures::{pattern_refusal, refusal};
@@ -54,7 +55,7 @@ impl Compiled {
         }
         match &self.0 {
             Some((_, _, pattern)) => Ok(pattern),
-            None => Err(refusal("2201B", "invalid regular expression")),
+            None => Err(refusal(INVALID_REGULAR_EXPRESSION, "invalid regular expression")),
         }
     }
 }
@@ -77,7 +78,9 @@ fn compile(pattern: &str, flags: &str) -> Result<Pattern> {
             't' => *extended = false,
             'q' => is_literal = true,
             'b' | 'e' => {}
-            other => return Err(refusal("22023", format!("invalid regular expression option: \"{other}\""))),
+            other => {
+                return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid regular expression option: \"{other}\"")));
+            }
         }
     }
     let (insensitive, dot, lines, extended) = builder_flags;
@@ -180,7 +183,7 @@ pub(crate) fn no_global(pattern: &Pattern, function: &str) -> Result<()> {
     if !pattern.is_global {
         return Ok(());
     }
-    Err(refusal("22023", format!("{function}() does not support the \"global\" option")))
+    Err(refusal(INVALID_PARAMETER_VALUE, format!("{function}() does not support the \"global\" option")))
 }
 
 /// Calls `one` for each row without NULL.
@@ -216,7 +219,7 @@ fn replaced_nth(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let pattern = texts.pattern(row, 5)?;
         let number = integer(columns, 4, row, if pattern.is_global { 0 } else { 1 });
         if number < 0 {
-            return Err(refusal("22023", format!("invalid value for parameter \"n\": {number}")));
+            return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"n\": {number}")));
         }
         let places = if number == 0 { Places::All } else { Places::Nth(number.unsigned_abs()) };
         Replacement { regex: &pattern.regex, text: replacement, places }.write(out, text, start)
@@ -261,7 +264,7 @@ pub(crate) fn integer(columns: &[ArrayRef], column: usize, row: usize, otherwise
 /// The byte position of a character, counted from 1.
 pub(crate) fn start_of(text: &str, start: i32) -> Result<usize> {
     let Some(skipped) = usize::try_from(start).ok().and_then(|start| start.checked_sub(1)) else {
-        return Err(refusal("22023", format!("invalid value for parameter \"start\": {start}")));
+        return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid value for parameter \"start\": {start}")));
     };
     Ok(text.char_indices().nth(skipped).map_or(text.len(), |(byte, _)| byte))
 }

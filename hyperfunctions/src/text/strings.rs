@@ -9,6 +9,7 @@ use arrow::datatypes::{DataType, Int32Type, Int64Type};
 use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::ScalarUDF;
 use md5::{Digest, Md5};
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
@@ -177,7 +178,7 @@ fn split_parts(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn split_part<'a>(text: &'a str, delimiter: &str, number: i64) -> Result<&'a str> {
     let Some(place) = number.unsigned_abs().checked_sub(1).and_then(|place| usize::try_from(place).ok()) else {
-        return Err(refusal("22023", "field position must not be zero"));
+        return Err(refusal(INVALID_PARAMETER_VALUE, "field position must not be zero"));
     };
     let part = match (delimiter.is_empty() || text.is_empty(), number < 0) {
         // With an empty delimiter or text, the whole text is the only part.

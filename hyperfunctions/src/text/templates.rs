@@ -5,6 +5,7 @@ use std::sync::Arc;
 use arrow::array::{Array, ArrayRef};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms, texts_of};
@@ -58,7 +59,7 @@ fn format(out: &mut Texts, template: &str, arguments: &[Option<&str>]) -> Result
         }
         let place = take_place(&mut rest, arguments, &mut next)?;
         let Some(value) = arguments.get(place.argument) else {
-            return Err(refusal("22023", "too few arguments for format()"));
+            return Err(refusal(INVALID_PARAMETER_VALUE, "too few arguments for format()"));
         };
         push_filled(out, &formatted(place.kind, *value)?, &place)?;
     }
@@ -72,13 +73,20 @@ fn take_place(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> 
     *rest = rest.trim_start_matches('-');
     let width = take_width(rest, arguments, next)?;
     let argument = match position {
-        Some(0) => return Err(refusal("22023", "format specifies argument 0, but arguments are numbered from 1")),
+        Some(0) => {
+            return Err(refusal(
+                INVALID_PARAMETER_VALUE,
+                "format specifies argument 0, but arguments are numbered from 1",
+            ));
+        }
         Some(position) => position - 1,
         None => *next,
     };
     *next = argument + 1;
     let mut kinds = rest.chars();
-    let Some(kind) = kinds.next() else { return Err(refusal("22023", "unterminated format() type specifier")) };
+    let Some(kind) = kinds.next() else {
+        return Err(refusal(INVALID_PARAMETER_VALUE, "unterminated format() type specifier"));
+    };
     *rest = kinds.as_str();
     Ok(Place { argument, width: width.unsigned_abs() as usize, is_left: is_left || width < 0, kind })
 }
@@ -110,7 +118,7 @@ fn take_width(rest: &mut &str, arguments: &[Option<&str>], next: &mut usize) -> 
     *next = argument + 1;
     match arguments.get(argument) {
         Some(width) => Ok(width.and_then(|width| width.trim().parse().ok()).unwrap_or(0)),
-        None => Err(refusal("22023", "too few arguments for format()")),
+        None => Err(refusal(INVALID_PARAMETER_VALUE, "too few arguments for format()")),
     }
 }
 
@@ -118,9 +126,9 @@ fn formatted(kind: char, value: Option<&str>) -> Result<String> {
     match (kind, value) {
         ('s', value) => Ok(value.unwrap_or_default().to_owned()),
         ('I', Some(value)) => Ok(quote_identifier(value)),
-        ('I', None) => Err(refusal("22004", "null values cannot be formatted as an SQL identifier")),
+        ('I', None) => Err(refusal(NULL_VALUE_NOT_ALLOWED, "null values cannot be formatted as an SQL identifier")),
         ('L', value) => Ok(value.map_or_else(|| "NULL".to_owned(), quote_literal)),
-        (kind, _) => Err(refusal("22023", format!("unrecognized format() type specifier \"{kind}\""))),
+        (kind, _) => Err(refusal(INVALID_PARAMETER_VALUE, format!("unrecognized format() type specifier \"{kind}\""))),
     }
 }
 

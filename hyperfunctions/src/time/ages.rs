@@ -8,6 +8,7 @@ use arrow::datatypes::{Float64Type, IntervalMonthDayNano, IntervalMonthDayNanoTy
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::calendar::{date_of, month_days};
+use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, UNDEFINED_FUNCTION};
 use meridian_proto::time::US_PER_DAY;
 
 use crate::failures::refusal;
@@ -33,13 +34,13 @@ pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
 }
 
 fn ages(columns: &[ArrayRef]) -> Result<ArrayRef> {
-    let [later, earlier] = columns else { return Err(refusal("42883", "age takes two timestamps")) };
+    let [later, earlier] = columns else { return Err(refusal(UNDEFINED_FUNCTION, "age takes two timestamps")) };
     let later = later.as_primitive::<TimestampMicrosecondType>().iter();
     let earlier = earlier.as_primitive::<TimestampMicrosecondType>().iter();
     let age = |(later, earlier): (Option<i64>, Option<i64>)| -> Result<Option<IntervalMonthDayNano>> {
         let (Some(later), Some(earlier)) = (later, earlier) else { return Ok(None) };
         if [later, earlier].iter().any(|us| matches!(*us, i64::MIN | i64::MAX)) {
-            return Err(refusal("22008", "timestamp out of range"));
+            return Err(refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range"));
         }
         Ok(Some(age(later, earlier)))
     };
@@ -77,7 +78,7 @@ fn justified(
     justify: fn(IntervalMonthDayNano) -> Option<IntervalMonthDayNano>,
 ) -> Result<ArrayRef> {
     let one = |interval: Option<IntervalMonthDayNano>| {
-        let out_of_range = || refusal("22008", "interval out of range");
+        let out_of_range = || refusal(DATETIME_FIELD_OVERFLOW, "interval out of range");
         interval.map(|interval| justify(interval).ok_or_else(out_of_range)).transpose()
     };
     let intervals = columns[0].as_primitive::<IntervalMonthDayNanoType>().iter();
@@ -152,7 +153,7 @@ pub(crate) fn of_seconds(columns: &[ArrayRef]) -> Result<ArrayRef> {
 
 fn timestamp(seconds: f64) -> Result<i64> {
     if seconds.is_nan() {
-        return Err(refusal("22008", "timestamp cannot be NaN"));
+        return Err(refusal(DATETIME_FIELD_OVERFLOW, "timestamp cannot be NaN"));
     }
     if seconds.is_infinite() {
         return Ok(if seconds > 0.0 { i64::MAX } else { i64::MIN });
@@ -160,7 +161,7 @@ fn timestamp(seconds: f64) -> Result<i64> {
     let us = (seconds * US_PER_SECOND).round_ties_even();
     if us < TIMESTAMP_MIN_US as f64 || us >= i64::MAX as f64 {
         let digits = format!("{seconds:e}").replace('e', "e+");
-        return Err(refusal("22008", format!("timestamp out of range: \"{digits}\"")));
+        return Err(refusal(DATETIME_FIELD_OVERFLOW, format!("timestamp out of range: \"{digits}\"")));
     }
     Ok(us as i64)
 }

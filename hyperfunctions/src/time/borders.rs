@@ -6,6 +6,7 @@ use std::iter::successors;
 use datafusion::common::Result;
 use meridian_proto::calendar::{date_of, month_days};
 use meridian_proto::continuous::Bucketing;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
 use meridian_proto::zone::Zone;
 use meridian_proto::{SqlType, TimeUs};
@@ -35,7 +36,7 @@ impl Borders {
     /// Refuses a width that is not positive.
     pub(super) fn try_new(bucketing: &Bucketing, time: &SqlType, zone: Zone) -> Result<Self> {
         if bucketing.width <= 0 {
-            return Err(refusal("22023", "period must be greater than 0"));
+            return Err(refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
         }
         let (limits, buckets) = match time {
             SqlType::Int2 => ((i64::from(i16::MIN), i64::from(i16::MAX)), None),

@@ -4,6 +4,7 @@ use arrow::datatypes::IntervalMonthDayNano;
 use chrono::{DateTime, Datelike, NaiveDate, NaiveTime};
 use datafusion::common::{DataFusionError, Result};
 use meridian_proto::calendar::{date_of, days_of, month_days};
+use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_proto::time::{BUCKET_ORIGIN_US, US_PER_DAY, bucket_start};
 use meridian_proto::zone::Zone;
 
@@ -34,15 +35,15 @@ impl Width {
     pub(crate) fn try_new(interval: IntervalMonthDayNano) -> Result<Self> {
         if interval.months != 0 {
             if interval.days != 0 || interval.nanoseconds != 0 {
-                return Err(refusal("22023", "month intervals cannot have day or time component"));
+                return Err(refusal(INVALID_PARAMETER_VALUE, "month intervals cannot have day or time component"));
             }
             if interval.months < 0 {
-                return Err(refusal("22023", "period must be greater than 0"));
+                return Err(refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
             }
             return Ok(Self::Months(interval.months));
         }
         let us = interval_us(interval).filter(|us| *us > 0);
-        us.map(|us| Self::Fixed { us }).ok_or_else(|| refusal("22023", "period must be greater than 0"))
+        us.map(|us| Self::Fixed { us }).ok_or_else(|| refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"))
     }
 }
 
@@ -78,7 +79,7 @@ impl Buckets {
 }
 
 pub(crate) fn out_of_range() -> DataFusionError {
-    refusal("22008", "timestamp out of range")
+    refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range")
 }
 
 /// Days and time of an interval without months, in microseconds.

@@ -2,13 +2,13 @@
 
 use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::common::Result;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
 use meridian_proto::zone::Zone;
 
 use crate::failures::refusal;
 use crate::time::bucket::{Buckets, Width, add_interval, out_of_range};
 
-const SQLSTATE: &str = "22023";
 const WIDTH: &str = "invalid time_bucket_gapfill argument: bucket_width must be greater than 0";
 
 /// The range from `start`, which is moved to the start of its bucket, until before `finish`. All times count in units
@@ -42,7 +42,7 @@ impl BucketRange {
     /// The width is not positive, or the first bucket starts before all integers.
     pub fn of_integers(width: i64, start: i64, finish: i64) -> Result<Self> {
         if width <= 0 {
-            return Err(refusal(SQLSTATE, WIDTH));
+            return Err(refusal(INVALID_PARAMETER_VALUE, WIDTH));
         }
         let start = bucket_start(start, width, 0).ok_or_else(out_of_range)?;
         Ok(Self { step: Step::Fixed(width), start, finish, local: start, moved: None, current: Some(start) })
@@ -59,7 +59,7 @@ impl BucketRange {
     ) -> Result<Self> {
         let parts = [i64::from(width.months), i64::from(width.days), width.nanoseconds];
         if parts.iter().any(|part| *part < 0) || parts == [0; 3] {
-            return Err(refusal(SQLSTATE, WIDTH));
+            return Err(refusal(INVALID_PARAMETER_VALUE, WIDTH));
         }
         let width = Width::try_new(width)?;
         let unit_us = if is_date { US_PER_DAY } else { 1 };
@@ -68,13 +68,13 @@ impl BucketRange {
         for (name, bound) in [("start", start), ("finish", finish)] {
             if bound == earliest || bound == latest {
                 let message = format!("invalid time_bucket_gapfill argument: {name} must be finite");
-                return Err(refusal(SQLSTATE, message));
+                return Err(refusal(INVALID_PARAMETER_VALUE, message));
             }
         }
         let zone = zone.filter(|zone| !zone.is_utc());
         let step = match (width, zone) {
             (Width::Fixed { us }, _) if us % unit_us != 0 => {
-                return Err(refusal(SQLSTATE, "interval must not have sub-day precision"));
+                return Err(refusal(INVALID_PARAMETER_VALUE, "interval must not have sub-day precision"));
             }
             (Width::Fixed { us }, None) => Step::Fixed(us / unit_us),
             (Width::Fixed { us }, Some(zone)) => Step::Local(us, zone),

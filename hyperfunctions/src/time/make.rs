@@ -12,6 +12,7 @@ use arrow::datatypes::{
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_proto::calendar::{days_of, month_days};
+use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 
@@ -86,7 +87,7 @@ fn intervals(columns: &[ArrayRef]) -> Result<ArrayRef> {
             (Ok(months), Ok(days)) if us.abs() < 9.2e15 => {
                 Ok(Some(IntervalMonthDayNano { months, days, nanoseconds: us as i64 * 1000 }))
             }
-            _ => Err(refusal("22008", "interval out of range")),
+            _ => Err(refusal(DATETIME_FIELD_OVERFLOW, "interval out of range")),
         }
     };
     Ok(Arc::new((0..rows).map(one).collect::<Result<IntervalMonthDayNanoArray>>()?))
@@ -117,12 +118,17 @@ fn zoned(columns: &[ArrayRef]) -> Result<ArrayRef> {
                 // Unlike in AT TIME ZONE, a bare offset counts eastwards here.
                 Some(Zone::Fixed(west_s)) if zones.value(row).starts_with(['+', '-']) => Zone::Fixed(-west_s),
                 Some(zone) => zone,
-                None => return Err(refusal("22023", format!("time zone \"{}\" not recognized", zones.value(row)))),
+                None => {
+                    return Err(refusal(
+                        INVALID_PARAMETER_VALUE,
+                        format!("time zone \"{}\" not recognized", zones.value(row)),
+                    ));
+                }
             },
         };
         match zone.to_utc(local_us) {
             Some(us) => Ok(Some(us)),
-            None => Err(refusal("22008", "timestamp out of range")),
+            None => Err(refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range")),
         }
     };
     let times = (0..seconds.len()).map(one).collect::<Result<TimestampMicrosecondArray>>()?;
@@ -227,7 +233,9 @@ fn date(parts: &[i32]) -> Result<i32> {
     });
     match days {
         Some(days) => Ok(days),
-        None => Err(refusal("22008", format!("date field value out of range: {year}-{month:02}-{day:02}"))),
+        None => {
+            Err(refusal(DATETIME_FIELD_OVERFLOW, format!("date field value out of range: {year}-{month:02}-{day:02}")))
+        }
     }
 }
 
@@ -239,14 +247,17 @@ fn timestamp(parts: &[i32], seconds: f64) -> Result<i64> {
     let us = time_of_day(hour, minute, seconds)?;
     match i64::from(days).checked_mul(US_PER_DAY).and_then(|midnight| midnight.checked_add(us)) {
         Some(us) if us != i64::MAX => Ok(us),
-        _ => Err(refusal("22008", "timestamp out of range")),
+        _ => Err(refusal(DATETIME_FIELD_OVERFLOW, "timestamp out of range")),
     }
 }
 
 fn time_of_day(hour: i32, minute: i32, seconds: f64) -> Result<i64> {
     let in_range = (0..=23).contains(&hour) && (0..=59).contains(&minute) && (0.0..=60.0).contains(&seconds);
     if !in_range {
-        return Err(refusal("22008", format!("time field value out of range: {hour}:{minute:02}:{seconds}")));
+        return Err(refusal(
+            DATETIME_FIELD_OVERFLOW,
+            format!("time field value out of range: {hour}:{minute:02}:{seconds}"),
+        ));
     }
     // The seconds are at most a minute, so they are exact in microseconds.
     Ok(i64::from(hour * 60 + minute) * 60_000_000 + (seconds * 1e6).round_ties_even() as i64)

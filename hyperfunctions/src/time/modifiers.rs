@@ -12,6 +12,7 @@ use datafusion::logical_expr::{
 };
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 
 use crate::failures::{no_such_function, refusal};
 
@@ -32,7 +33,7 @@ pub fn round_time(time: Expr, modifier: Modifier) -> Expr {
 
 /// Rounds the times of an array to a type modifier.
 pub fn round_array(times: &ArrayRef, modifier: Modifier) -> Result<ArrayRef> {
-    let out_of_range = |what: &str| refusal("22008", format!("{what} out of range"));
+    let out_of_range = |what: &str| refusal(DATETIME_FIELD_OVERFLOW, format!("{what} out of range"));
     Ok(match times.data_type() {
         DataType::Timestamp(TimeUnit::Microsecond, zone) => {
             let round = |us: i64| modifier.round_timestamp(us).ok_or_else(|| out_of_range("timestamp"));
@@ -65,7 +66,7 @@ fn modifier_of(data_type: &DataType, typmod: i32) -> Result<Modifier> {
     let sql_type = SqlType::of_arrow(data_type);
     match sql_type.and_then(|sql_type| Modifier::of_typmod(&sql_type, typmod)) {
         Some(modifier) => Ok(modifier),
-        None => Err(refusal("22023", format!("type modifier {typmod} of {data_type} is unknown"))),
+        None => Err(refusal(INVALID_PARAMETER_VALUE, format!("type modifier {typmod} of {data_type} is unknown"))),
     }
 }
 

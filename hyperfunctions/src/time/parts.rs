@@ -16,6 +16,7 @@ use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use meridian_proto::calendar::{date_of, days_of, weekday};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::time::US_PER_DAY;
 
 use crate::failures::{no_such_function, refusal};
@@ -172,13 +173,13 @@ impl ScalarUDFImpl for Part {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let [ColumnarValue::Scalar(ScalarValue::Utf8(Some(name))), time] = args.args.as_slice() else {
-            return Err(refusal("0A000", format!("the unit of {} must be a constant", self.name())));
+            return Err(refusal(FEATURE_NOT_SUPPORTED, format!("the unit of {} must be a constant", self.name())));
         };
         let whole = matches!(time, ColumnarValue::Scalar(_));
         let times = time.to_array(if whole { 1 } else { args.number_rows })?;
         let Some(unit) = Unit::parse(name) else {
             return Err(refusal(
-                "22023",
+                INVALID_PARAMETER_VALUE,
                 format!("unit \"{name}\" not recognized for type {}", shown_type(times.data_type())),
             ));
         };
@@ -186,7 +187,9 @@ impl ScalarUDFImpl for Part {
         let parts = parts(unit, &times, scale, self.is_numeric)?;
         let result: ArrayRef = if self.is_numeric {
             let numeric = |part: Option<Value>| match part {
-                Some(Value::Infinity { .. }) => Err(refusal("22003", "infinite numeric out of range")),
+                Some(Value::Infinity { .. }) => {
+                    Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, "infinite numeric out of range"))
+                }
                 Some(Value::Finite(value)) => Ok(Some(value)),
                 None => Ok(None),
             };
@@ -229,7 +232,7 @@ fn parts(unit: Unit, times: &ArrayRef, scale: i8, is_numeric: bool) -> Result<Ve
     let data_type = times.data_type();
     let unsupported = || {
         Err(refusal(
-            "0A000",
+            FEATURE_NOT_SUPPORTED,
             format!("unit \"{}\" not supported for type {}", format!("{unit:?}").to_lowercase(), shown_type(data_type)),
         ))
     };

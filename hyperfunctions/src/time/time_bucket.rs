@@ -18,6 +18,7 @@ use datafusion::logical_expr::sort_properties::{ExprProperties, SortProperties};
 use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDFImpl, Signature, Volatility,
 };
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::{US_PER_DAY, bucket_start};
 use meridian_proto::zone::Zone;
 
@@ -169,7 +170,7 @@ where
         let value = |index: usize| -> i64 { columns[index].value(row).into() };
         let offset = if columns.len() > 2 { value(2) } else { 0 };
         if value(0) <= 0 {
-            return Err(refusal("22023", "period must be greater than 0"));
+            return Err(refusal(INVALID_PARAMETER_VALUE, "period must be greater than 0"));
         }
         let start = bucket_start(value(1), value(0), offset).and_then(|start| T::Native::try_from(start).ok());
         start.map(Some).ok_or_else(out_of_range)
@@ -209,7 +210,7 @@ fn parse_buckets(values: &[ScalarValue], time_type: &DataType) -> Result<Option<
         && let Width::Fixed { us } = width
         && us % US_PER_DAY != 0
     {
-        return Err(refusal("22023", "interval must not have sub-day precision"));
+        return Err(refusal(INVALID_PARAMETER_VALUE, "interval must not have sub-day precision"));
     }
     let mut buckets = Buckets { width, origin_us: None, offset: None, zone: None };
     for (index, value) in values[1..].iter().enumerate() {
@@ -217,7 +218,9 @@ fn parse_buckets(values: &[ScalarValue], time_type: &DataType) -> Result<Option<
             ScalarValue::Utf8(Some(name)) => {
                 let zone = Zone::parse(name);
                 buckets.zone =
-                    Some(zone.ok_or_else(|| refusal("22023", format!("time zone \"{name}\" not recognized")))?);
+                    Some(zone.ok_or_else(|| {
+                        refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"))
+                    })?);
             }
             // Origin and offset after a time zone may be NULL. Any other NULL makes the result NULL.
             value if value.is_null() && index > 0 => {}

@@ -12,6 +12,9 @@ use arrow::datatypes::{
 };
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_proto::sqlstate::{
+    DATETIME_FIELD_OVERFLOW, DIVISION_BY_ZERO, INVALID_PARAMETER_VALUE, INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 
@@ -240,7 +243,7 @@ impl ScalarUDFImpl for TimeFunction {
             (Kind::Divide, [interval, divisor]) => {
                 let divisor = divisor.to_array(rows)?;
                 if divisor.as_primitive::<Float64Type>().iter().any(|divisor| divisor == Some(0.0)) {
-                    return Err(refusal("22012", "division by zero"));
+                    return Err(refusal(DIVISION_BY_ZERO, "division by zero"));
                 }
                 scaled(&interval.to_array(rows)?, &divisor, divide_one)?
             }
@@ -254,17 +257,18 @@ impl ScalarUDFImpl for TimeFunction {
 }
 
 pub(crate) fn parse_zone(name: &str) -> Result<Zone> {
-    let unknown = || refusal("22023", format!("time zone \"{name}\" not recognized"));
+    let unknown = || refusal(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"));
     Zone::parse(name).ok_or_else(unknown)
 }
 
 /// A time zone with this offset from Greenwich.
 fn zone_at(distance: IntervalMonthDayNano) -> Result<Zone> {
     if distance.months != 0 || distance.days != 0 {
-        return Err(refusal("22023", "interval time zone must not include months or days"));
+        return Err(refusal(INVALID_PARAMETER_VALUE, "interval time zone must not include months or days"));
     }
     let east = i32::try_from(distance.nanoseconds / 1_000_000_000).ok().filter(|east_s| east_s.unsigned_abs() < 86_400);
-    east.map(Zone::Fixed).ok_or_else(|| refusal("22009", "time zone displacement out of range"))
+    east.map(Zone::Fixed)
+        .ok_or_else(|| refusal(INVALID_TIME_ZONE_DISPLACEMENT_VALUE, "time zone displacement out of range"))
 }
 
 fn shift(zone: &ColumnarValue, times: &ArrayRef) -> Result<ArrayRef> {
@@ -349,7 +353,7 @@ fn from_date(dates: &ArrayRef) -> Result<ArrayRef> {
         i32::MIN => Ok(i64::MIN),
         i32::MAX => Ok(i64::MAX),
         days => {
-            let out_of_range = || refusal("22008", "date out of range for timestamp");
+            let out_of_range = || refusal(DATETIME_FIELD_OVERFLOW, "date out of range for timestamp");
             i64::from(days).checked_mul(US_PER_DAY).ok_or_else(out_of_range)
         }
     };
@@ -364,9 +368,9 @@ fn difference(left: &ArrayRef, right: &ArrayRef) -> Result<ArrayRef> {
         let (Some(a), Some(b)) = (a, b) else { return Ok(None) };
         let infinite = |time: i64| time == i64::MAX || time == i64::MIN;
         if infinite(a) || infinite(b) {
-            return Err(refusal("22008", "cannot subtract infinite timestamps"));
+            return Err(refusal(DATETIME_FIELD_OVERFLOW, "cannot subtract infinite timestamps"));
         }
-        let out_of_range = || refusal("22008", "interval out of range");
+        let out_of_range = || refusal(DATETIME_FIELD_OVERFLOW, "interval out of range");
         let us = a.checked_sub(b).ok_or_else(out_of_range)?;
         // Days and time have the sign of the whole difference, as after justify_hours.
         let days = i32::try_from(us / US_PER_DAY).map_err(|_| out_of_range())?;
@@ -386,7 +390,7 @@ fn scaled(
     let scale = |(interval, factor): (Option<IntervalMonthDayNano>, Option<f64>)| match (interval, factor) {
         (Some(interval), Some(factor)) => {
             let scaled = one(interval, factor);
-            scaled.map(Some).ok_or_else(|| refusal("22008", "interval out of range"))
+            scaled.map(Some).ok_or_else(|| refusal(DATETIME_FIELD_OVERFLOW, "interval out of range"))
         }
         _ => Ok(None),
     };

@@ -8,6 +8,7 @@ use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::sort_properties::{ExprProperties, SortProperties};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_proto::calendar::{date_of, days_of, weekday};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 
@@ -77,13 +78,13 @@ impl ScalarUDFImpl for Truncate {
 
     fn invoke_with_args(&self, args: ScalarFunctionArgs) -> Result<ColumnarValue> {
         let [ColumnarValue::Scalar(ScalarValue::Utf8(Some(name))), time, zone @ ..] = args.args.as_slice() else {
-            return Err(refusal("0A000", "the unit of date_trunc must be a constant"));
+            return Err(refusal(FEATURE_NOT_SUPPORTED, "the unit of date_trunc must be a constant"));
         };
         let whole = args.args.iter().all(|arg| matches!(arg, ColumnarValue::Scalar(_)));
         let times = time.to_array(if whole { 1 } else { args.number_rows })?;
         let unit = Unit::parse(name).filter(|unit| truncate(*unit, 0).is_some());
         let Some(unit) = unit else {
-            return Err(refusal("22023", format!("unit \"{name}\" not recognized for type of a time")));
+            return Err(refusal(INVALID_PARAMETER_VALUE, format!("unit \"{name}\" not recognized for type of a time")));
         };
         let result: ArrayRef = match times.data_type() {
             DataType::Timestamp(_, type_zone) => {
@@ -95,7 +96,7 @@ impl ScalarUDFImpl for Truncate {
                 Arc::new(truncated.with_timezone_opt(type_zone.clone()))
             }
             _ if unit == Unit::Week => {
-                return Err(refusal("0A000", format!("unit \"{name}\" not supported for type interval")));
+                return Err(refusal(FEATURE_NOT_SUPPORTED, format!("unit \"{name}\" not supported for type interval")));
             }
             _ => {
                 let intervals = times.as_primitive::<IntervalMonthDayNanoType>();

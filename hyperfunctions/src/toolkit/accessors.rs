@@ -7,6 +7,7 @@ use arrow::compute::cast;
 use arrow::datatypes::{ArrowPrimitiveType, Float64Type, Int64Type, TimestampMicrosecondType};
 use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use super::points::{Point, US_PER_SECOND};
 use super::summary::Summary::{self, Candle, Counter, Distinct, Points, Sketch, Statistics, Weighted};
@@ -119,7 +120,7 @@ fn integral(columns: &[ArrayRef]) -> Result<ArrayRef> {
             None | Some("s" | "sec" | "second" | "seconds") => 1e6,
             Some("m" | "min" | "minute" | "minutes") => 60e6,
             Some("h" | "hr" | "hour" | "hours") => 3600e6,
-            Some(other) => return Err(refusal("22023", format!("unit \"{other}\" not recognized"))),
+            Some(other) => return Err(refusal(INVALID_PARAMETER_VALUE, format!("unit \"{other}\" not recognized"))),
         };
         Ok(Some(weighted.area * US_PER_SECOND / unit_us))
     })
@@ -131,7 +132,7 @@ fn variance(columns: &[ArrayRef]) -> Result<ArrayRef> {
         let divisor = match option(columns, row).as_deref() {
             None | Some("sample" | "samp") => moments.count - 1.0,
             Some("population" | "pop") => moments.count,
-            Some(_) => return Err(refusal("22023", "unknown analysis method")),
+            Some(_) => return Err(refusal(INVALID_PARAMETER_VALUE, "unknown analysis method")),
         };
         Ok((divisor > 0.0).then(|| moments.squares / divisor))
     })
@@ -146,7 +147,7 @@ fn percentile(columns: &[ArrayRef]) -> Result<ArrayRef> {
         match (summary, columns[0].as_primitive::<Float64Type>().value(row)) {
             (Sketch(sketch), fraction @ 0.0..=1.0) => Ok(sketch.percentile(fraction)),
             (Sketch(_), fraction) => {
-                Err(refusal("22003", format!("percentile value {fraction} is not between 0 and 1")))
+                Err(refusal(NUMERIC_VALUE_OUT_OF_RANGE, format!("percentile value {fraction} is not between 0 and 1")))
             }
             (other, _) => Err(other.lacks("approx_percentile")),
         }

@@ -11,6 +11,7 @@ use datafusion::logical_expr::utils::{AggregateOrderSensitivity, format_state_na
 use datafusion::logical_expr::{Accumulator, AggregateUDF, AggregateUDFImpl, Signature, Volatility};
 use meridian_proto::ColumnId;
 use meridian_proto::row_hash::row_hashes;
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE};
 
 use super::candle::Candle;
 use super::courses::{Counter, Weighted};
@@ -180,7 +181,7 @@ impl Maker {
             ),
             (Self::Lttb, [times, values, resolution]) => match integer(resolution) {
                 resolution @ 3.. => gathered(times, values, Points { resolution, ..Points::default() }),
-                _ => return Err(refusal("22023", "resolution must be greater than 2")),
+                _ => return Err(refusal(INVALID_PARAMETER_VALUE, "resolution must be greater than 2")),
             },
             (Self::Candle, [times, prices, volumes]) => {
                 let trades = points(times, prices).zip(numbers(volumes));
@@ -231,11 +232,11 @@ fn sketched(mut sketch: Sketch, values: &ArrayRef) -> Option<Summary> {
 
 fn counted(precision: u32, values: &ArrayRef) -> Result<Option<Summary>> {
     if !PRECISIONS.contains(&precision) {
-        return Err(refusal("22023", "the size of a hyperloglog must be between 16 and 262144"));
+        return Err(refusal(INVALID_PARAMETER_VALUE, "the size of a hyperloglog must be between 16 and 262144"));
     }
     let values = if values.data_type().is_string() { cast(values, &DataType::Utf8)? } else { Arc::clone(values) };
-    let hashes =
-        row_hashes([(ColumnId(1), &values)], values.len()).map_err(|error| refusal("0A000", error.to_string()))?;
+    let hashes = row_hashes([(ColumnId(1), &values)], values.len())
+        .map_err(|error| refusal(FEATURE_NOT_SUPPORTED, error.to_string()))?;
     let mut distinct = Distinct { precision, registers: Vec::new() };
     (0..values.len()).filter(|row| values.is_valid(*row)).for_each(|row| distinct.add(hashes[row] as u64));
     Ok((!distinct.registers.is_empty()).then_some(Summary::Distinct(distinct)))
@@ -245,7 +246,10 @@ fn is_linear(method: &str) -> Result<bool> {
     match method.to_ascii_lowercase().as_str() {
         "linear" | "trapezoidal" => Ok(true),
         "locf" => Ok(false),
-        _ => Err(refusal("22023", format!("time_weight takes the method Linear or LOCF, not \"{method}\""))),
+        _ => Err(refusal(
+            INVALID_PARAMETER_VALUE,
+            format!("time_weight takes the method Linear or LOCF, not \"{method}\""),
+        )),
     }
 }
 

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use datafusion::common::Result;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use prost::Message;
 
 use crate::failures::refusal;
@@ -41,7 +42,7 @@ impl Sketch {
         if sketch.is_valid() {
             Ok(sketch)
         } else {
-            Err(refusal("22023", "a sketch needs 8 buckets, and an error from 1e-12 to below 1"))
+            Err(refusal(INVALID_PARAMETER_VALUE, "a sketch needs 8 buckets, and an error from 1e-12 to below 1"))
         }
     }
 

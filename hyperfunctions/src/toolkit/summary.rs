@@ -1,6 +1,9 @@
 //! The kinds of summaries, and their bytes. Users store them: a field may be added, but never change its meaning.
 
 use datafusion::common::{DataFusionError, Result};
+use meridian_proto::sqlstate::{
+    DATA_EXCEPTION, INVALID_BINARY_REPRESENTATION, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION,
+};
 use prost::{Message, Oneof};
 
 use super::candle::Candle;
@@ -50,7 +53,7 @@ impl Summary {
             Self::Distinct(distinct) => PRECISIONS.contains(&distinct.precision),
             _ => true,
         };
-        summary.filter(is_valid).ok_or_else(|| refusal("22P03", "the value is not a summary"))
+        summary.filter(is_valid).ok_or_else(|| refusal(INVALID_BINARY_REPRESENTATION, "the value is not a summary"))
     }
 
     /// First and last point of a summary that can only be joined with its neighbours in time.
@@ -65,7 +68,7 @@ impl Summary {
 
     pub(super) fn join(&mut self, next: Self) -> Result<()> {
         if self.ends().zip(next.ends()).is_some_and(|((_, last), (first, _))| first.time <= last.time) {
-            return Err(refusal("22000", "summaries that overlap in time cannot be rolled up"));
+            return Err(refusal(DATA_EXCEPTION, "summaries that overlap in time cannot be rolled up"));
         }
         match (self, next) {
             (Self::Counter(own), Self::Counter(next)) => *own = own.followed_by(next),
@@ -79,7 +82,12 @@ impl Summary {
             }
             (Self::Candle(own), Self::Candle(next)) => *own = own.merged(next),
             (Self::Points(own), Self::Points(next)) => own.points.extend(next.points),
-            _ => return Err(refusal("22023", "summaries of different kinds or parameters cannot be rolled up")),
+            _ => {
+                return Err(refusal(
+                    INVALID_PARAMETER_VALUE,
+                    "summaries of different kinds or parameters cannot be rolled up",
+                ));
+            }
         }
         Ok(())
     }
@@ -104,6 +112,9 @@ impl Summary {
             Self::Candle(_) => "candlestick",
             Self::Points(_) => "timevector_tstz_f64",
         };
-        refusal("42883", format!("function {}({kind}) does not exist", accessor.trim_start_matches("stats_")))
+        refusal(
+            UNDEFINED_FUNCTION,
+            format!("function {}({kind}) does not exist", accessor.trim_start_matches("stats_")),
+        )
     }
 }

@@ -4,6 +4,7 @@
 use meridian_proto::catalog::{Chunk, PlacementGroup, Table};
 use meridian_proto::continuous::Continuous;
 use meridian_proto::placement::TableChange;
+use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INSUFFICIENT_NUM_DATA_NODES};
 use meridian_proto::{GroupId, NodeId, Refusal, TableId};
 
 use super::Catalog;
@@ -71,7 +72,10 @@ impl Catalog {
     fn changed_group(&self, id: TableId, change: TableChange, force: bool) -> Result<PlacementGroup, Refusal> {
         let table = self.tables.get(&id).ok_or_else(|| Refusal::Conflict(format!("table {id} was dropped")))?;
         if table.hypertable().is_none() {
-            return Err(Refusal::catalog("TS001", format!("table \"{}\" is not a hypertable", table.name)));
+            return Err(Refusal::catalog(
+                HYPERTABLE_NOT_EXIST,
+                format!("table \"{}\" is not a hypertable", table.name),
+            ));
         }
         let mut group = PlacementGroup::clone(&self.groups[&table.group]);
         match change {
@@ -112,7 +116,7 @@ impl Catalog {
         let message = format!("insufficient number of data nodes for distributed hypertable \"{}\"", table.name);
         let hint =
             if usable > 0 { "With force => true, chunks get fewer copies." } else { "Attach another data node first." };
-        Err(with_hint("TS170", message, hint))
+        Err(with_hint(INSUFFICIENT_NUM_DATA_NODES, message, hint))
     }
 
     /// Puts a table into a group like `wanted`. Tables that are changed alike come together again.

@@ -4,17 +4,18 @@ use meridian_proto::Refusal;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
 use meridian_proto::command::{Reply, SetCompression};
 use meridian_proto::compression::Compression;
+use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
 
 use super::{Catalog, Outcome};
 
 impl Catalog {
     pub(super) fn set_compression(&mut self, set: &SetCompression) -> Outcome {
         let Some(id) = self.table_id(&set.namespace, &set.table) else {
-            return Err(Refusal::catalog("42P01", format!("relation \"{}\" does not exist", set.table)));
+            return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", set.table)));
         };
         let table = &self.tables[&id];
         let Some(hypertable) = table.hypertable() else {
-            return Err(Refusal::catalog("TS001", format!("table \"{}\" is not a hypertable", set.table)));
+            return Err(Refusal::catalog(HYPERTABLE_NOT_EXIST, format!("table \"{}\" is not a hypertable", set.table)));
         };
         let before = hypertable.compression.as_ref();
         let after = set

@@ -6,6 +6,10 @@ use std::collections::BTreeSet;
 use meridian_proto::catalog::{NounKey, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey};
+use meridian_proto::sqlstate::{
+    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, DUPLICATE_TABLE, FEATURE_NOT_SUPPORTED, INVALID_FOREIGN_KEY,
+    INVALID_SCHEMA_NAME, INVALID_TABLE_DEFINITION, UNDEFINED_TABLE,
+};
 use meridian_proto::{ColumnId, Refusal, SchemaVersion, TableId};
 
 use super::tables::check_columns;
@@ -20,11 +24,11 @@ impl Catalog {
             if !names.insert(constraint.name.clone()) {
                 let message =
                     format!("constraint \"{}\" for relation \"{}\" already exists", constraint.name, table.name);
-                return Err(Refusal::catalog("42710", message));
+                return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
             }
             if constraint.key().is_some_and(|key| key.is_primary) && std::mem::replace(&mut has_primary, true) {
                 let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
-                return Err(Refusal::catalog("42P16", message));
+                return Err(Refusal::catalog(INVALID_TABLE_DEFINITION, message));
             }
             if let ConstraintKind::Foreign(foreign) = &mut constraint.kind
                 && foreign.table == TableId(0)
@@ -70,14 +74,14 @@ impl Catalog {
         };
         if other.hypertable().is_some() {
             let message = format!("cannot have a foreign key to hypertable \"{}\"", other.name);
-            return Err(Refusal::catalog("0A000", message));
+            return Err(Refusal::catalog(FEATURE_NOT_SUPPORTED, message));
         }
         if other.constraints.iter().any(|key| key.is_key_of(&foreign.columns)) {
             return Ok(());
         }
         let message =
             format!("there is no unique constraint matching given keys for referenced table \"{}\"", other.name);
-        Err(Refusal::catalog("42830", message))
+        Err(Refusal::catalog(INVALID_FOREIGN_KEY, message))
     }
 
     /// Foreign keys of other tables that refer to this one.
@@ -94,7 +98,7 @@ impl Catalog {
             table.name, constraint.name, other.name
         );
         let hint = Some("Use DROP ... CASCADE to drop the dependent objects too.".to_owned());
-        Err(Refusal::Catalog { sqlstate: "2BP01".to_owned(), message, hint })
+        Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint })
     }
 
     /// Refuses to turn a referenced table into a hypertable. Its keys would be spread over chunks, so no single chunk
@@ -105,13 +109,13 @@ impl Catalog {
             return Ok(());
         }
         let message = format!("cannot have a foreign key to hypertable \"{}\"", table.name);
-        Err(Refusal::catalog("0A000", message))
+        Err(Refusal::catalog(FEATURE_NOT_SUPPORTED, message))
     }
 
     /// Replaces a table's definition: its columns, constraints or names.
     pub(super) fn alter_table(&mut self, mut table: Table, from: SchemaVersion) -> Outcome {
         let Some(was) = self.tables.get(&table.id).cloned() else {
-            return Err(Refusal::catalog("42P01", format!("relation \"{}\" does not exist", table.name)));
+            return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", table.name)));
         };
         if was.schema.version != from {
             return Err(Refusal::Conflict(format!("table \"{}\" was changed", was.name)));
@@ -120,10 +124,13 @@ impl Catalog {
         if holder.is_some_and(|holder| holder != table.id)
             || self.object_by_name(&table.namespace, &table.name).is_some()
         {
-            return Err(Refusal::catalog("42P07", format!("relation \"{}\" already exists", table.name)));
+            return Err(Refusal::catalog(DUPLICATE_TABLE, format!("relation \"{}\" already exists", table.name)));
         }
         if !self.has_schema(&table.namespace) {
-            return Err(Refusal::catalog("3F000", format!("schema \"{}\" does not exist", table.namespace)));
+            return Err(Refusal::catalog(
+                INVALID_SCHEMA_NAME,
+                format!("schema \"{}\" does not exist", table.namespace),
+            ));
         }
         check_columns(&table.schema.columns)?;
         let greatest = table.schema.columns.iter().map(|column| column.id).max().unwrap_or_default();
@@ -147,7 +154,7 @@ impl Catalog {
                     "cannot drop a key of table {} because constraint {} on table {} depends on it",
                     table.name, constraint.name, other.name
                 );
-                return Err(Refusal::catalog("2BP01", message));
+                return Err(Refusal::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
             }
         }
         self.names.remove(&(was.namespace.clone(), was.name.clone()));

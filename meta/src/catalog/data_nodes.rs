@@ -2,6 +2,7 @@
 
 use meridian_proto::catalog::{Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup, Standing};
 use meridian_proto::placement::NodeChange;
+use meridian_proto::sqlstate::{DATA_NODE_IN_USE, DUPLICATE_OBJECT, INSUFFICIENT_NUM_DATA_NODES, WRONG_OBJECT_TYPE};
 use meridian_proto::{ChunkId, Incarnation, NodeId, Refusal};
 
 use super::Catalog;
@@ -11,7 +12,7 @@ impl Catalog {
     pub(super) fn data_node(&self, id: NodeId) -> Result<&Node, Refusal> {
         match self.known_node(id)? {
             node if node.role == NodeRole::Data => Ok(node),
-            node => Err(Refusal::catalog("42809", format!("\"{}\" is not a data node", node.name))),
+            node => Err(Refusal::catalog(WRONG_OBJECT_TYPE, format!("\"{}\" is not a data node", node.name))),
         }
     }
 
@@ -21,7 +22,7 @@ impl Catalog {
             NodeChange::Address(address) => {
                 if let Some(other) = self.data_nodes().find(|other| other.id != id && other.address == address) {
                     return Err(Refusal::catalog(
-                        "42710",
+                        DUPLICATE_OBJECT,
                         format!("{address} is the address of data node \"{}\"", other.name),
                     ));
                 }
@@ -53,7 +54,11 @@ impl Catalog {
             if let Some(chunk) = self.active_chunks_on(id).next() {
                 let (name, table) = (&node.name, &self.tables[&chunk.table].name);
                 let message = format!("data node \"{name}\" still holds data for distributed hypertable \"{table}\"");
-                return Err(with_hint("TS504", message, "Empty it with `meridian node drain`, or use force => true."));
+                return Err(with_hint(
+                    DATA_NODE_IN_USE,
+                    message,
+                    "Empty it with `meridian node drain`, or use force => true.",
+                ));
             }
             self.check_spare(node)?;
         }
@@ -64,13 +69,13 @@ impl Catalog {
     pub(super) fn replace_node(&mut self, old: NodeId) -> Result<NodeId, Refusal> {
         let node = self.data_node(old)?.clone();
         if node.state == NodeState::Live {
-            return Err(Refusal::catalog("42710", format!("data node \"{}\" already exists", node.name)));
+            return Err(Refusal::catalog(DUPLICATE_OBJECT, format!("data node \"{}\" already exists", node.name)));
         }
         if let Some(chunk) = self.active_chunks_on(old).find(|chunk| chunk.in_sync == [old]) {
             let (name, table) = (&node.name, &self.tables[&chunk.table].name);
             let message =
                 format!("data node \"{name}\" already exists, and has the only copy of a chunk of \"{table}\"");
-            return Err(Refusal::catalog("42710", message));
+            return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
         }
         // The other copies may come back soon, as after a power cut.
         self.check_other_copies(&node).map_err(|refusal| Refusal::Unavailable(refusal.to_string()))?;
@@ -117,7 +122,11 @@ impl Catalog {
         let (name, table) = (&node.name, &self.tables[&chunk.table].name);
         let message =
             format!("insufficient number of data nodes: \"{name}\" has the last copy of a chunk of \"{table}\"");
-        Err(with_hint("TS170", message, "Drain the node while it runs, or drop the chunks that were lost with it."))
+        Err(with_hint(
+            INSUFFICIENT_NUM_DATA_NODES,
+            message,
+            "Drain the node while it runs, or drop the chunks that were lost with it.",
+        ))
     }
 
     /// Checks that every table has enough nodes without this one. Reference tables make do with fewer copies.
@@ -132,7 +141,11 @@ impl Catalog {
                     "insufficient number of data nodes: \"{}\" needs {needed} other than \"{}\"",
                     table.name, node.name
                 );
-                return Err(with_hint("TS170", message, "Add a data node, or lower the replication factor."));
+                return Err(with_hint(
+                    INSUFFICIENT_NUM_DATA_NODES,
+                    message,
+                    "Add a data node, or lower the replication factor.",
+                ));
             }
         }
         Ok(())

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::{Dimension, Division, Hypertable, PastInterval, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, DimensionChange, Reply};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
 use meridian_proto::{Refusal, SchemaVersion, TimeRange, TimeUs};
 
 use super::hypertables::{check_keys, chunk_interval};
@@ -12,11 +13,14 @@ use super::{Catalog, Outcome};
 impl Catalog {
     pub(super) fn change_dimensions(&mut self, change: ChangeDimensions) -> Outcome {
         let Some(id) = self.table_id(&change.namespace, &change.table) else {
-            return Err(Refusal::catalog("42P01", format!("relation \"{}\" does not exist", change.table)));
+            return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", change.table)));
         };
         let table = Arc::clone(&self.tables[&id]);
         let Some(hypertable) = table.hypertable() else {
-            return Err(Refusal::catalog("TS001", format!("table \"{}\" is not a hypertable", table.name)));
+            return Err(Refusal::catalog(
+                HYPERTABLE_NOT_EXIST,
+                format!("table \"{}\" is not a hypertable", table.name),
+            ));
         };
         match change.change {
             DimensionChange::ChunkInterval(interval) => self.set_chunk_interval(&table, hypertable, interval)?,
@@ -73,7 +77,7 @@ impl Catalog {
         let end = self.chunks_of(table.id).map(|chunk| chunk.range.end).max();
         if end == Some(TimeUs(i64::MAX)) {
             let message = format!("cannot change the chunk interval of \"{}\" after rows at infinity", table.name);
-            return Err(Refusal::catalog("0A000", message));
+            return Err(Refusal::catalog(FEATURE_NOT_SUPPORTED, message));
         }
         let mut past_intervals = hypertable.past_intervals.clone();
         let place = past_intervals.partition_point(|past| end.is_some_and(|end| past.before < end));

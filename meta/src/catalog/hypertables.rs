@@ -5,6 +5,10 @@ use std::sync::Arc;
 use meridian_proto::catalog::{CHUNK_INTERVAL_US_DEFAULT, Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{CreateHypertable, Reply};
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{
+    DUPLICATE_DIMENSION, HYPERTABLE_EXISTS, INSUFFICIENT_NUM_DATA_NODES, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN,
+    UNDEFINED_OBJECT, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
+};
 use meridian_proto::{ColumnId, NodeId, Refusal, SchemaVersion, SqlType};
 
 use super::{Catalog, Outcome};
@@ -21,7 +25,7 @@ const SLOTS_MAX: u32 = 65_536;
 impl Catalog {
     pub(super) fn create_hypertable(&mut self, create: CreateHypertable) -> Outcome {
         let Some(id) = self.table_id(&create.namespace, &create.table) else {
-            return Err(Refusal::catalog("42P01", format!("relation \"{}\" does not exist", create.table)));
+            return Err(Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{}\" does not exist", create.table)));
         };
         let table = Arc::clone(&self.tables[&id]);
         if table.hypertable().is_some() {
@@ -29,7 +33,7 @@ impl Catalog {
             if create.if_not_exists {
                 return Ok(Reply::Skipped(format!("{message}, skipping")));
             }
-            return Err(Refusal::catalog("TS110", message));
+            return Err(Refusal::catalog(HYPERTABLE_EXISTS, message));
         }
         let time = column(&table, &create.time_column)?.clone();
         let chunk_interval_us = chunk_interval(&time, create.chunk_interval_us)?;
@@ -96,11 +100,11 @@ impl Catalog {
         for (name, cells) in space {
             let column = column(table, name)?;
             if column.id == time || dimensions.iter().any(|other| other.column == column.id) {
-                return Err(Refusal::catalog("TS160", format!("column \"{name}\" is already a dimension")));
+                return Err(Refusal::catalog(DUPLICATE_DIMENSION, format!("column \"{name}\" is already a dimension")));
             }
             if hash_class(&column.sql_type).is_none() {
                 let message = format!("column \"{name}\" of type {} cannot be a space dimension", column.sql_type);
-                return Err(Refusal::catalog("42809", message));
+                return Err(Refusal::catalog(WRONG_OBJECT_TYPE, message));
             }
             let cells = cells.unwrap_or_else(|| self.default_cells());
             if !(1..=INT16_MAX).contains(&cells) {
@@ -114,7 +118,7 @@ impl Catalog {
         let slots = dimensions.iter().try_fold(1_u32, |product, dimension| product.checked_mul(dimension.cells));
         if slots.is_none_or(|slots| slots > SLOTS_MAX) {
             let message = format!("the partitions of all space dimensions multiply to more than {SLOTS_MAX}");
-            return Err(Refusal::catalog("22023", message));
+            return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message));
         }
         Ok(dimensions)
     }
@@ -130,7 +134,7 @@ impl Catalog {
         let mut chosen = Vec::new();
         for name in names {
             let Some(node) = self.data_nodes().find(|node| node.name == *name) else {
-                return Err(Refusal::catalog("42704", format!("server \"{name}\" does not exist")));
+                return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("server \"{name}\" does not exist")));
             };
             chosen.push(node.id);
         }
@@ -145,7 +149,7 @@ impl Catalog {
         let nodes = chosen.filter(|node| !node.standing.is_draining).count();
         if nodes == 0 {
             return Err(Refusal::Catalog {
-                sqlstate: "TS170".to_owned(),
+                sqlstate: INSUFFICIENT_NUM_DATA_NODES.to_owned(),
                 message: "no data nodes can be assigned to the hypertable".to_owned(),
                 hint: Some("Add data nodes to the database.".to_owned()),
             });
@@ -164,7 +168,7 @@ pub(super) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(),
     }
     if usize::from(factor) > nodes {
         return Err(Refusal::Catalog {
-            sqlstate: "TS170".to_owned(),
+            sqlstate: INSUFFICIENT_NUM_DATA_NODES.to_owned(),
             message: format!("replication factor too large for hypertable \"{table}\""),
             hint: Some("Decrease the replication factor or attach more data nodes to the hypertable.".to_owned()),
         });
@@ -174,7 +178,7 @@ pub(super) fn check_factor(table: &str, factor: u16, nodes: usize) -> Result<(),
 
 fn column<'a>(table: &'a Table, name: &str) -> Result<&'a Column, Refusal> {
     let found = table.schema.columns.iter().find(|column| column.name == name);
-    found.ok_or_else(|| Refusal::catalog("42703", format!("column \"{name}\" does not exist")))
+    found.ok_or_else(|| Refusal::catalog(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
 }
 
 /// Checks that all keys include the dimensions and that no foreign key refers to the table.
@@ -194,7 +198,7 @@ pub(super) fn check_keys(table: &Table, time: ColumnId, space: &[SpaceDimension]
 }
 
 fn invalid_with_hint(message: String, hint: String) -> Refusal {
-    Refusal::Catalog { sqlstate: "22023".to_owned(), message, hint: Some(hint) }
+    Refusal::Catalog { sqlstate: INVALID_PARAMETER_VALUE.to_owned(), message, hint: Some(hint) }
 }
 
 /// The chunk interval of a time column, in the column's unit.
@@ -206,7 +210,7 @@ pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, R
         SqlType::Int8 => (1_000_000, i64::MAX),
         _ => {
             return Err(Refusal::Catalog {
-                sqlstate: "42809".to_owned(),
+                sqlstate: WRONG_OBJECT_TYPE.to_owned(),
                 message: format!("invalid type for dimension \"{}\"", time.name),
                 hint: Some("Use an integer, timestamp, or date type.".to_owned()),
             });
@@ -214,7 +218,10 @@ pub(super) fn chunk_interval(time: &Column, asked: Option<i64>) -> Result<i64, R
     };
     let interval = asked.unwrap_or(default);
     if !(1..=max).contains(&interval) {
-        return Err(Refusal::catalog("22023", format!("invalid interval: must be between 1 and {max}")));
+        return Err(Refusal::catalog(
+            INVALID_PARAMETER_VALUE,
+            format!("invalid interval: must be between 1 and {max}"),
+        ));
     }
     Ok(interval)
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::NounKey;
 use meridian_proto::command::{AlterJob, Command, JobFailure, Reply};
 use meridian_proto::job::{FIRST_JOB, Job, JobError, Lease};
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
 use meridian_proto::{JobId, NodeId, Refusal, TableId, TimeUs};
 
 use super::{Catalog, Outcome};
@@ -51,7 +52,7 @@ impl Catalog {
         };
         if self.jobs.values().any(|other| other.table == job.table && other.procedure == job.procedure) {
             let message = format!("hypertable \"{}\" already has a job with procedure {}", table.name, job.procedure);
-            return Err(Refusal::catalog("42710", message));
+            return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
         }
         Ok(())
     }
@@ -165,7 +166,7 @@ impl Catalog {
     }
 
     fn job(&self, id: JobId) -> Result<Job, Refusal> {
-        let missing = || Refusal::catalog("42704", format!("job {id} not found"));
+        let missing = || Refusal::catalog(UNDEFINED_OBJECT, format!("job {id} not found"));
         self.jobs.get(&id).map(|job| Job::clone(job)).ok_or_else(missing)
     }
 

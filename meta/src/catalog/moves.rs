@@ -3,6 +3,10 @@
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Chunk;
 use meridian_proto::placement::MoveChunk;
+use meridian_proto::sqlstate::{
+    DATA_NODE_NOT_ATTACHED, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT,
+    UNDEFINED_TABLE,
+};
 
 use super::Catalog;
 use super::groups::accepts;
@@ -10,7 +14,7 @@ use crate::failover;
 
 impl Catalog {
     pub(super) fn move_chunk(&mut self, asked: MoveChunk) -> Result<(), Refusal> {
-        let unknown = || Refusal::catalog("42P01", format!("chunk {} does not exist", asked.chunk));
+        let unknown = || Refusal::catalog(UNDEFINED_TABLE, format!("chunk {} does not exist", asked.chunk));
         let chunk = Chunk::clone(self.chunks.get(&asked.chunk).ok_or_else(unknown)?);
         self.check_move(&chunk, &asked)?;
         let mut wanted = chunk.wanted.clone();
@@ -29,20 +33,20 @@ impl Catalog {
         let group = &self.groups[&table.group];
         let (id, from, to) = (chunk.id, &source.name, &target.name);
         let (sqlstate, message) = if source.id == target.id {
-            ("42704", "source and destination data node match".to_owned())
+            (UNDEFINED_OBJECT, "source and destination data node match".to_owned())
         } else if !chunk.is_settled() {
-            ("55006", format!("chunk {id} is being moved or repaired"))
+            (OBJECT_IN_USE, format!("chunk {id} is being moved or repaired"))
         } else if !chunk.lists(source.id) {
-            ("42704", format!("chunk {id} does not exist on source data node \"{from}\""))
+            (UNDEFINED_OBJECT, format!("chunk {id} does not exist on source data node \"{from}\""))
         } else if chunk.lists(target.id) {
-            ("42704", format!("chunk {id} already exists on destination data node \"{to}\""))
+            (UNDEFINED_OBJECT, format!("chunk {id} already exists on destination data node \"{to}\""))
         } else if !group.is_attached(target.id) {
-            ("TS173", format!("data node \"{to}\" is not attached to hypertable \"{}\"", table.name))
+            (DATA_NODE_NOT_ATTACHED, format!("data node \"{to}\" is not attached to hypertable \"{}\"", table.name))
         } else if !accepts(group, target) {
             let reason = if group.blocked.contains(&target.id) { "blocked" } else { target.condition() };
-            ("55000", format!("data node \"{to}\" takes no new chunks: it is {reason}"))
+            (OBJECT_NOT_IN_PREREQUISITE_STATE, format!("data node \"{to}\" takes no new chunks: it is {reason}"))
         } else if self.sound_copies(chunk).next().is_none() {
-            ("55000", format!("chunk {id} has no copy on a live data node"))
+            (OBJECT_NOT_IN_PREREQUISITE_STATE, format!("chunk {id} has no copy on a live data node"))
         } else {
             return Ok(());
         };
@@ -54,7 +58,10 @@ impl Catalog {
         let named = self.chunks.values().filter(|chunk| chunk.operation.as_deref() == Some(operation));
         let chunks: Vec<Chunk> = named.map(|chunk| Chunk::clone(chunk)).collect();
         if chunks.is_empty() {
-            return Err(Refusal::catalog("22023", format!("chunk copy operation \"{operation}\" does not exist")));
+            return Err(Refusal::catalog(
+                INVALID_PARAMETER_VALUE,
+                format!("chunk copy operation \"{operation}\" does not exist"),
+            ));
         }
         for chunk in chunks.into_iter().filter(|chunk| !chunk.followers.is_empty()) {
             let id = chunk.id;

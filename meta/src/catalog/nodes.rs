@@ -3,6 +3,9 @@
 use meridian_proto::catalog::{ChunkState, Node, NodeRole, NodeState, NounKey, Standing};
 use meridian_proto::command::{JoinNode, Reply};
 use meridian_proto::replicas::LogEnd;
+use meridian_proto::sqlstate::{
+    DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_OBJECT,
+};
 use meridian_proto::start::{HeardStart, Start};
 use meridian_proto::{Incarnation, NodeId, Refusal};
 
@@ -20,10 +23,10 @@ impl Catalog {
     /// Adds a node to the cluster. It counts as dead until its first process has started.
     pub(super) fn join_node(&mut self, join: JoinNode) -> Outcome {
         if join.address.is_empty() {
-            return Err(Refusal::catalog("22023", "a node needs an address"));
+            return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, "a node needs an address"));
         }
         if join.role == NodeRole::Data && join.shards == 0 {
-            return Err(Refusal::catalog("22023", "a data node needs at least one shard"));
+            return Err(Refusal::catalog(INVALID_PARAMETER_VALUE, "a data node needs at least one shard"));
         }
         let Some(existing) = self.namesake(&join) else { return Ok(self.create_node(join)) };
         // The node may repeat its request because the answer was lost. After its first start, however, its identity is
@@ -31,7 +34,7 @@ impl Catalog {
         // not be taken for the one with the data.
         if existing.incarnation != Incarnation(0) {
             let message = format!("{} node \"{}\" already exists", existing.role.name(), existing.name);
-            return Err(Refusal::catalog("42710", message));
+            return Err(Refusal::catalog(DUPLICATE_OBJECT, message));
         }
         let node =
             Node { address: join.address, sql_address: join.sql_address, shards: join.shards, ..existing.clone() };
@@ -83,7 +86,7 @@ impl Catalog {
         let id = start.node;
         let node = self.known_node(id)?;
         if let Some(objection) = self.objection(start) {
-            return Err(Refusal::catalog("55000", objection));
+            return Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, objection));
         }
         let started = Node {
             incarnation: start.incarnation,
@@ -97,7 +100,11 @@ impl Catalog {
         if start.incarnation == node.incarnation {
             let same = started.address == node.address && started.shards == node.shards;
             let message = format!("start {} of node {id} is known from another process", start.incarnation);
-            return if same { Ok(Reply::Done) } else { Err(Refusal::catalog("55000", message)) };
+            return if same {
+                Ok(Reply::Done)
+            } else {
+                Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message))
+            };
         }
         if announced.log_end == LogEnd::Lost {
             return Err(Refusal::Protocol("a node with an empty disk joins under a new id".to_owned()));
@@ -152,7 +159,7 @@ impl Catalog {
         if let Some(chunk) = self.chunks_on(id).find(|chunk| chunk.state == ChunkState::Active) {
             let table = self.tables.get(&chunk.table).map_or("", |table| table.name.as_str());
             let message = format!("data node \"{name}\" still holds data for distributed hypertable \"{table}\"");
-            return Err(Refusal::catalog("55006", message));
+            return Err(Refusal::catalog(OBJECT_IN_USE, message));
         }
         self.forget_node(id)?;
         Ok(Reply::Done)
@@ -174,6 +181,6 @@ impl Catalog {
 
     pub(super) fn known_node(&self, id: NodeId) -> Result<&Node, Refusal> {
         let node = self.nodes.get(&id).map(|node| &**node);
-        node.ok_or_else(|| Refusal::catalog("42704", format!("node {id} does not exist")))
+        node.ok_or_else(|| Refusal::catalog(UNDEFINED_OBJECT, format!("node {id} does not exist")))
     }
 }

@@ -7,6 +7,10 @@ use meridian_proto::catalog::{NounKey, number_in_batch};
 use meridian_proto::command::Reply;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind};
+use meridian_proto::sqlstate::{
+    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_SCHEMA, DUPLICATE_TABLE, INVALID_SCHEMA_NAME,
+    SEQUENCE_GENERATOR_LIMIT_EXCEEDED, UNDEFINED_TABLE,
+};
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, FIRST_OID, Refusal, TableId};
 
@@ -20,11 +24,14 @@ impl Catalog {
                 return if if_not_exists {
                     Ok(Reply::Skipped(format!("{message}, skipping")))
                 } else {
-                    Err(Refusal::catalog("42P06", message))
+                    Err(Refusal::catalog(DUPLICATE_SCHEMA, message))
                 };
             }
         } else if !self.has_schema(&object.namespace) {
-            return Err(Refusal::catalog("3F000", format!("schema \"{}\" does not exist", object.namespace)));
+            return Err(Refusal::catalog(
+                INVALID_SCHEMA_NAME,
+                format!("schema \"{}\" does not exist", object.namespace),
+            ));
         }
         let holder = self.object_by_name(&object.namespace, &object.name).cloned();
         let replaced = holder.as_ref().filter(|holder| {
@@ -40,7 +47,7 @@ impl Catalog {
             if if_not_exists {
                 return Ok(Reply::Skipped(format!("{message}, skipping")));
             }
-            return Err(Refusal::catalog("42P07", message));
+            return Err(Refusal::catalog(DUPLICATE_TABLE, message));
         }
         if let ObjectKind::Sequence(sequence) = &object.kind
             && let Some((table, _)) = sequence.owner
@@ -87,7 +94,7 @@ impl Catalog {
         let is_taken = self.object_by_name(&object.namespace, &object.name).is_some()
             || self.table_id(&object.namespace, &object.name).is_some();
         if !is_same && is_taken {
-            return Err(Refusal::catalog("42P07", format!("relation \"{}\" already exists", object.name)));
+            return Err(Refusal::catalog(DUPLICATE_TABLE, format!("relation \"{}\" already exists", object.name)));
         }
         self.put_object(object);
         Ok(Reply::Done)
@@ -104,7 +111,7 @@ impl Catalog {
             if is_used {
                 let message = format!("cannot drop schema {name} because other objects depend on it");
                 let hint = Some("Use DROP ... CASCADE to drop the dependent objects too.".to_owned());
-                return Err(Refusal::Catalog { sqlstate: "2BP01".to_owned(), message, hint });
+                return Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint });
             }
         }
         if self
@@ -113,7 +120,7 @@ impl Catalog {
             .any(|other| matches!(&other.kind, ObjectKind::Trigger(trigger) if trigger.function == oid))
         {
             return Err(Refusal::catalog(
-                "2BP01",
+                DEPENDENT_OBJECTS_STILL_EXIST,
                 format!("cannot drop function {} because a trigger depends on it", object.name),
             ));
         }
@@ -126,7 +133,7 @@ impl Catalog {
     pub(super) fn advance_sequence(&mut self, oid: u32, count: u64) -> Outcome {
         let object = self.objects.get_mut(&oid).map(Arc::make_mut);
         let Some(Object { name, kind: ObjectKind::Sequence(sequence), .. }) = object else {
-            return Err(Refusal::catalog("42P01", "the sequence does not exist any more"));
+            return Err(Refusal::catalog(UNDEFINED_TABLE, "the sequence does not exist any more"));
         };
         if count == 0 {
             let (first, count) = sequence.next.map_or((0, 0), |next| (next, 1));
@@ -142,7 +149,7 @@ impl Catalog {
                 let (end, value) =
                     if sequence.increment > 0 { ("maximum", sequence.max) } else { ("minimum", sequence.min) };
                 let message = format!("nextval: reached {end} value of sequence \"{name}\" ({value})");
-                Err(Refusal::catalog("2200H", message))
+                Err(Refusal::catalog(SEQUENCE_GENERATOR_LIMIT_EXCEEDED, message))
             }
         }
     }

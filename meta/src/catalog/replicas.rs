@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use meridian_proto::catalog::{Chunk, Node, NodeState};
 use meridian_proto::placement::ChunkStep;
 use meridian_proto::replicas::{LogEnd, LogPosition, Proposal, ReplicaSet};
+use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use meridian_proto::{ChunkId, NodeId, Refusal};
 
 use super::Catalog;
@@ -40,7 +41,10 @@ impl Catalog {
     pub(super) fn discard_copy(&mut self, id: ChunkId, node: NodeId) -> Result<(), Refusal> {
         let chunk = self.any_chunk(id).ok_or(Refusal::Dropping(id))?;
         if chunk.in_sync.contains(&node) && self.sound_copies(chunk).all(|sound| sound == node) {
-            return Err(Refusal::catalog("55000", format!("chunk {id} has no other copy that is in sync and alive")));
+            return Err(Refusal::catalog(
+                OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("chunk {id} has no other copy that is in sync and alive"),
+            ));
         }
         self.change_replicas(id, |catalog, set| {
             Some(catalog.with_primary(failover::restart(&set, node, LogEnd::Lost)?))

@@ -9,6 +9,10 @@ use meridian_proto::role::{
     Access, AccessChange, BOOTSTRAP, BOOTSTRAP_NAME, DATABASE_OID, EVERYBODY, ObjectName, PREDEFINED,
     PUBLIC_SCHEMA_OID, Role,
 };
+use meridian_proto::sqlstate::{
+    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_OBJECT, INVALID_GRANT_OPERATION, INVALID_SCHEMA_NAME, RESERVED_NAME,
+    SYNTAX_ERROR, UNDEFINED_OBJECT, UNDEFINED_TABLE,
+};
 use meridian_proto::{Refusal, RoleId};
 
 use super::tables::PUBLIC;
@@ -28,7 +32,7 @@ impl Catalog {
         let was = match self.roles.get(&role.id) {
             Some(was) => Role::clone(was),
             None if role.id == BOOTSTRAP => Role::bootstrap(),
-            None => return Err(Refusal::catalog("42704", format!("role \"{}\" does not exist", role.name))),
+            None => return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role \"{}\" does not exist", role.name))),
         };
         if was.revision != role.revision {
             return Err(Refusal::Conflict(format!("role \"{}\" was changed", was.name)));
@@ -45,18 +49,18 @@ impl Catalog {
     /// Refuses while the role owns something or has a privilege, as PostgreSQL does.
     pub(super) fn drop_role(&mut self, id: RoleId) -> Outcome {
         let Some(role) = self.roles.get(&id).cloned() else {
-            return Err(Refusal::catalog("42704", format!("role {id} does not exist")));
+            return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {id} does not exist")));
         };
         if id == BOOTSTRAP {
             let message = format!("cannot drop role {} because it is required by the database system", role.name);
-            return Err(Refusal::catalog("2BP01", message));
+            return Err(Refusal::catalog(DEPENDENT_OBJECTS_STILL_EXIST, message));
         }
         let names = |access: &Access| access.owner == id || access.grants.iter().any(|grant| grant.grantee == id);
         let has_jobs = self.jobs.values().any(|job| job.action.as_ref().is_some_and(|action| action.owner == id));
         if self.access.values().any(|access| names(access)) || has_jobs {
             let message = format!("role \"{}\" cannot be dropped because some objects depend on it", role.name);
             let hint = Some("Use REASSIGN OWNED BY and DROP OWNED BY first.".to_owned());
-            return Err(Refusal::Catalog { sqlstate: "2BP01".to_owned(), message, hint });
+            return Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint });
         }
         self.roles.remove(&id);
         self.changed.insert(NounKey::Role(id));
@@ -83,7 +87,7 @@ impl Catalog {
         };
         let is_everybody = role == EVERYBODY && !matches!(change, AccessChange::Own(_));
         if !is_everybody && !self.has_role(role) {
-            return Err(Refusal::catalog("42704", format!("role {role} does not exist")));
+            return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {role} does not exist")));
         }
         let mut access = self.access.get(&oid).map_or_else(|| Access::initial(oid), |access| Access::clone(access));
         access.change(change);
@@ -103,12 +107,12 @@ impl Catalog {
             ObjectName::Schema(name) => {
                 let is_it = |object: &&Arc<_>| self.is_schema(object, name);
                 let found = self.objects.values().find(is_it).map(|object| object.oid);
-                found.ok_or_else(|| Refusal::catalog("3F000", format!("schema \"{name}\" does not exist")))
+                found.ok_or_else(|| Refusal::catalog(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
             }
             ObjectName::Relation { namespace, name } => {
                 let table = self.table_id(namespace, name).map(|id| id.0);
                 let object = || self.object_by_name(namespace, name).map(|object| object.oid);
-                let missing = || Refusal::catalog("42P01", format!("relation \"{name}\" does not exist"));
+                let missing = || Refusal::catalog(UNDEFINED_TABLE, format!("relation \"{name}\" does not exist"));
                 table.or_else(object).ok_or_else(missing)
             }
         }
@@ -125,14 +129,14 @@ impl Catalog {
     fn check_role_name(&self, role: &Role) -> Result<(), Refusal> {
         let name = role.name.as_str();
         if name.is_empty() {
-            return Err(Refusal::catalog("42601", "zero-length delimited identifier"));
+            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         if name.starts_with("pg_") || ["public", "none"].contains(&name) {
-            return Err(Refusal::catalog("42939", format!("role name \"{name}\" is reserved")));
+            return Err(Refusal::catalog(RESERVED_NAME, format!("role name \"{name}\" is reserved")));
         }
         let is_bootstrap = name == BOOTSTRAP_NAME && !self.roles.contains_key(&BOOTSTRAP);
         if is_bootstrap || self.roles.values().any(|other| other.name == name && other.id != role.id) {
-            return Err(Refusal::catalog("42710", format!("role \"{name}\" already exists")));
+            return Err(Refusal::catalog(DUPLICATE_OBJECT, format!("role \"{name}\" already exists")));
         }
         Ok(())
     }
@@ -141,12 +145,12 @@ impl Catalog {
     fn check_members(&self, role: &Role) -> Result<(), Refusal> {
         for group in &role.member_of {
             if !self.has_role(group.role) {
-                return Err(Refusal::catalog("42704", format!("role {} does not exist", group.role)));
+                return Err(Refusal::catalog(UNDEFINED_OBJECT, format!("role {} does not exist", group.role)));
             }
             if role.id != RoleId(0) && self.is_member(group.role, role.id) {
                 let other = self.roles.get(&group.role).map_or("", |group| group.name.as_str());
                 let message = format!("role \"{}\" is a member of role \"{other}\"", role.name);
-                return Err(Refusal::catalog("0LP01", message));
+                return Err(Refusal::catalog(INVALID_GRANT_OPERATION, message));
             }
         }
         Ok(())

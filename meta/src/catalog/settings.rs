@@ -4,6 +4,7 @@
 use meridian_proto::Refusal;
 use meridian_proto::catalog::{NounKey, REPLICATION_FACTOR_DEFAULT};
 use meridian_proto::command::Reply;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use super::{Catalog, Outcome};
 
@@ -17,7 +18,7 @@ impl Catalog {
 
     pub(super) fn set_setting(&mut self, name: String, value: Option<String>) -> Outcome {
         if name.is_empty() {
-            return Err(Refusal::catalog("42601", "zero-length delimited identifier"));
+            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         if let (REPLICATION_FACTOR_DEFAULT, Some(value)) = (name.as_str(), &value) {
             check_replication_factor(value)?;
@@ -37,12 +38,15 @@ impl Catalog {
 fn check_replication_factor(value: &str) -> Result<(), Refusal> {
     let name = REPLICATION_FACTOR_DEFAULT;
     match value.parse::<u32>() {
-        Err(_) => Err(Refusal::catalog("22023", format!("invalid value for parameter \"{name}\": \"{value}\""))),
+        Err(_) => Err(Refusal::catalog(
+            INVALID_PARAMETER_VALUE,
+            format!("invalid value for parameter \"{name}\": \"{value}\""),
+        )),
         Ok(1..=REPLICATION_FACTOR_MAX) => Ok(()),
         Ok(factor) => {
             let range = format!("(1 .. {REPLICATION_FACTOR_MAX})");
             let message = format!("{factor} is outside the valid range for parameter \"{name}\" {range}");
-            Err(Refusal::catalog("22023", message))
+            Err(Refusal::catalog(INVALID_PARAMETER_VALUE, message))
         }
     }
 }

@@ -5,6 +5,10 @@ use std::collections::BTreeSet;
 use meridian_proto::catalog::{Cell, Chunk, ChunkState, NounKey, Table, TableKind};
 use meridian_proto::command::{CreateTable, Reply};
 use meridian_proto::schema::{Column, TableSchema};
+use meridian_proto::sqlstate::{
+    DUPLICATE_COLUMN, DUPLICATE_TABLE, FEATURE_NOT_SUPPORTED, INVALID_SCHEMA_NAME, SYNTAX_ERROR, TOO_MANY_COLUMNS,
+    UNDEFINED_TABLE,
+};
 use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, Slot, TableId, TimeUs};
 
 use super::{Catalog, Outcome};
@@ -20,7 +24,7 @@ impl Catalog {
     pub(super) fn create_table(&mut self, version: CatalogVersion, create: CreateTable) -> Outcome {
         if !self.has_schema(&create.namespace) {
             let message = format!("schema \"{}\" does not exist", create.namespace);
-            return Err(Refusal::catalog("3F000", message));
+            return Err(Refusal::catalog(INVALID_SCHEMA_NAME, message));
         }
         let object = self.object_by_name(&create.namespace, &create.name);
         if self.table_id(&create.namespace, &create.name).is_some() || object.is_some() {
@@ -28,10 +32,10 @@ impl Catalog {
             if create.if_not_exists {
                 return Ok(Reply::Skipped(format!("{message}, skipping")));
             }
-            return Err(Refusal::catalog("42P07", message));
+            return Err(Refusal::catalog(DUPLICATE_TABLE, message));
         }
         if create.name.is_empty() {
-            return Err(Refusal::catalog("42601", "zero-length delimited identifier"));
+            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         check_columns(&create.columns)?;
         let counters = self.counters;
@@ -63,7 +67,7 @@ impl Catalog {
             if if_exists {
                 return Ok(Reply::Skipped(format!("{message}, skipping")));
             }
-            return Err(Refusal::catalog("42P01", message));
+            return Err(Refusal::catalog(UNDEFINED_TABLE, message));
         };
         self.check_not_referenced(&self.tables[&id])?;
         self.remove_table(id);
@@ -102,23 +106,23 @@ impl Catalog {
 
 pub(super) fn check_columns(columns: &[Column]) -> Result<(), Refusal> {
     if columns.is_empty() {
-        return Err(Refusal::catalog("0A000", "a table without columns is not supported"));
+        return Err(Refusal::catalog(FEATURE_NOT_SUPPORTED, "a table without columns is not supported"));
     }
     if columns.len() > COLUMNS_MAX {
-        return Err(Refusal::catalog("54011", format!("tables can have at most {COLUMNS_MAX} columns")));
+        return Err(Refusal::catalog(TOO_MANY_COLUMNS, format!("tables can have at most {COLUMNS_MAX} columns")));
     }
     let mut names = BTreeSet::new();
     for column in columns {
         let name = column.name.as_str();
         if name.is_empty() {
-            return Err(Refusal::catalog("42601", "zero-length delimited identifier"));
+            return Err(Refusal::catalog(SYNTAX_ERROR, "zero-length delimited identifier"));
         }
         if SYSTEM_COLUMNS.contains(&name) {
             let message = format!("column name \"{name}\" conflicts with a system column name");
-            return Err(Refusal::catalog("42701", message));
+            return Err(Refusal::catalog(DUPLICATE_COLUMN, message));
         }
         if !names.insert(name) {
-            return Err(Refusal::catalog("42701", format!("column \"{name}\" specified more than once")));
+            return Err(Refusal::catalog(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
         }
     }
     Ok(())

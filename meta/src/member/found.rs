@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use meridian_proto::catalog::NodeRole;
 use meridian_proto::command::JoinNode;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE};
 use meridian_proto::wire::meta_client::MetaClient as WireClient;
 use meridian_proto::{ClusterId, NodeId, Refusal, WIRE_VERSION, wire};
 use tokio::sync::mpsc;
@@ -123,12 +124,13 @@ impl Shared {
 pub(super) fn refuse_second_init(request: InitRequest, group: &Group) {
     let message = format!("the cluster is initialised already, as {}", group.cluster());
     // Sending fails if the operator no longer waits.
-    let _ = request.answer.send(Err(Refusal::catalog("55000", message)));
+    let _ = request.answer.send(Err(Refusal::catalog(OBJECT_NOT_IN_PREREQUISITE_STATE, message)));
 }
 
 /// Checks the replication factor of a new cluster. 0 means that none was given.
 fn check_replication_factor(asked: u32) -> Result<u16, Refusal> {
-    let factor = i16::try_from(asked.max(1)).map_err(|_| Refusal::catalog("22023", "invalid replication factor"))?;
+    let factor = i16::try_from(asked.max(1))
+        .map_err(|_| Refusal::catalog(INVALID_PARAMETER_VALUE, "invalid replication factor"))?;
     Ok(factor.unsigned_abs())
 }
 

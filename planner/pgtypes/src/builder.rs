@@ -12,6 +12,7 @@ use arrow::buffer::{BooleanBuffer, NullBuffer, OffsetBuffer};
 use arrow::datatypes::{DataType, IntervalMonthDayNano};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, PROGRAM_LIMIT_EXCEEDED};
 use meridian_proto::time::{POSTGRES_EPOCH_DAYS, POSTGRES_EPOCH_US, US_PER_DAY};
 
 use crate::calendar::{
@@ -19,7 +20,7 @@ use crate::calendar::{
     TIMESTAMP_NEG_INFINITY,
 };
 use crate::datetime::{self, DayCache};
-use crate::error::{DATETIME_OVERFLOW, TOO_LARGE, ValueError};
+use crate::error::ValueError;
 use crate::format::Format;
 use crate::types::integer::exact;
 use crate::types::numeric::Limits;
@@ -372,7 +373,7 @@ fn append_uuid(builder: &mut FixedSizeBinaryBuilder, value: [u8; 16]) -> Result<
 }
 
 fn too_large() -> ValueError {
-    ValueError::new(TOO_LARGE, "too many bytes in one column of a batch")
+    ValueError::new(PROGRAM_LIMIT_EXCEEDED, "too many bytes in one column of a batch")
 }
 
 fn timestamp_of_binary(since_2000_us: i64) -> Result<i64, ValueError> {
@@ -381,7 +382,7 @@ fn timestamp_of_binary(since_2000_us: i64) -> Result<i64, ValueError> {
     }
     let us = since_2000_us.checked_add(POSTGRES_EPOCH_US);
     us.filter(|us| (TIMESTAMP_MIN_US..=TIMESTAMP_MAX_US).contains(us))
-        .ok_or_else(|| ValueError::new(DATETIME_OVERFLOW, "timestamp out of range"))
+        .ok_or_else(|| ValueError::new(DATETIME_FIELD_OVERFLOW, "timestamp out of range"))
 }
 
 fn date_of_binary(since_2000_days: i32) -> Result<i32, ValueError> {
@@ -390,14 +391,14 @@ fn date_of_binary(since_2000_days: i32) -> Result<i32, ValueError> {
     }
     let days = since_2000_days.checked_add(POSTGRES_EPOCH_DAYS);
     days.filter(|days| (DAYS_MIN..=DATE_DAYS_MAX).contains(&i64::from(*days)))
-        .ok_or_else(|| ValueError::new(DATETIME_OVERFLOW, "date out of range"))
+        .ok_or_else(|| ValueError::new(DATETIME_FIELD_OVERFLOW, "date out of range"))
 }
 
 fn time_of_binary(us: i64) -> Result<i64, ValueError> {
     if (0..=US_PER_DAY).contains(&us) {
         return Ok(us);
     }
-    Err(ValueError::new(DATETIME_OVERFLOW, "time out of range"))
+    Err(ValueError::new(DATETIME_FIELD_OVERFLOW, "time out of range"))
 }
 
 /// Reads an interval: microseconds, days and months.
@@ -405,7 +406,7 @@ fn interval_of_binary(bytes: [u8; 16]) -> Result<IntervalMonthDayNano, ValueErro
     let value = u128::from_be_bytes(bytes);
     let nanoseconds = ((value >> 64) as i64).checked_mul(1000);
     let (days, months) = ((value >> 32) as i32, value as i32);
-    let out_of_range = || ValueError::new(DATETIME_OVERFLOW, "interval out of range");
+    let out_of_range = || ValueError::new(DATETIME_FIELD_OVERFLOW, "interval out of range");
     Ok(IntervalMonthDayNano::new(months, days, nanoseconds.ok_or_else(out_of_range)?))
 }
 

@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use crate::error::{INVALID_PARAMETER, ValueError};
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
+
+use crate::error::ValueError;
 
 /// A value of the parameter `DateStyle`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -46,7 +48,7 @@ impl DateStyle {
     pub fn parse(text: &str, before: Self, default: Self) -> Result<Self, ValueError> {
         let invalid = |detail: String| {
             let message = format!("invalid value for parameter \"DateStyle\": \"{text}\"");
-            ValueError::new(INVALID_PARAMETER, message).with_detail(detail)
+            ValueError::new(INVALID_PARAMETER_VALUE, message).with_detail(detail)
         };
         let mut named = Named::default();
         let (mut rest, mut has_conflict) = (before, false);

@@ -2,7 +2,9 @@
 
 use std::borrow::Cow;
 
-use crate::error::{INVALID_PARAMETER, NOT_SUPPORTED, UNTRANSLATABLE, ValueError};
+use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, UNTRANSLATABLE_CHARACTER};
+
+use crate::error::ValueError;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Encoding {
@@ -76,11 +78,11 @@ impl Encoding {
             "latin1" | "iso88591" => Ok(Self::Latin1),
             "win1252" | "windows1252" => Ok(Self::Win1252),
             known if UNSUPPORTED.contains(&known.replace("windows", "win").as_str()) => {
-                Err(ValueError::new(NOT_SUPPORTED, format!("encoding \"{name}\" is not supported"))
+                Err(ValueError::new(FEATURE_NOT_SUPPORTED, format!("encoding \"{name}\" is not supported"))
                     .with_hint("Use UTF8, LATIN1 or WIN1252."))
             }
             plain => {
-                let refused = ValueError::new(INVALID_PARAMETER, invalid());
+                let refused = ValueError::new(INVALID_PARAMETER_VALUE, invalid());
                 Err(match plain.starts_with("utf16") || plain.starts_with("ucs2") {
                     true => refused.with_hint(UTF16_HINT),
                     false => refused,
@@ -176,7 +178,7 @@ fn no_equivalent(bytes: &[u8], from: Encoding, to: Encoding) -> ValueError {
     let (shown, from, to) = (shown.join(" "), from.name(), to.name());
     let message =
         format!("character with byte sequence {shown} in encoding \"{from}\" has no equivalent in encoding \"{to}\"");
-    ValueError::new(UNTRANSLATABLE, message)
+    ValueError::new(UNTRANSLATABLE_CHARACTER, message)
 }
 
 #[cfg(test)]

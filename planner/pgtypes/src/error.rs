@@ -1,5 +1,9 @@
 //! Errors of values, with PostgreSQL's messages.
 
+use meridian_proto::sqlstate::{
+    INVALID_BINARY_REPRESENTATION, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE, PROTOCOL_VIOLATION,
+};
+
 /// A value that was refused. `message`, `detail`, `hint` and `context` are PostgreSQL's fields M, D, H and W.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -10,23 +14,6 @@ pub struct ValueError {
     pub hint: Option<String>,
     pub context: Option<String>,
 }
-
-pub const INVALID_TEXT: &str = "22P02";
-pub const OUT_OF_RANGE: &str = "22003";
-pub const STRING_TOO_LONG: &str = "22001";
-pub const INVALID_DATETIME: &str = "22007";
-pub const DATETIME_OVERFLOW: &str = "22008";
-pub const INTERVAL_OVERFLOW: &str = "22015";
-pub const ZONE_DISPLACEMENT: &str = "22009";
-pub const INVALID_PARAMETER: &str = "22023";
-pub const NOT_IN_REPERTOIRE: &str = "22021";
-pub const UNTRANSLATABLE: &str = "22P05";
-pub const INVALID_BINARY: &str = "22P03";
-pub const PROTOCOL_VIOLATION: &str = "08P01";
-pub const NOT_SUPPORTED: &str = "0A000";
-pub const TOO_COMPLEX: &str = "54001";
-pub const TOO_LARGE: &str = "54000";
-pub const BAD_COPY_FILE: &str = "22P04";
 
 impl ValueError {
     #[must_use]
@@ -55,13 +42,19 @@ impl ValueError {
     /// `invalid input syntax for type integer: "x"`
     #[must_use]
     pub(crate) fn syntax(type_name: &str, input: &[u8]) -> Self {
-        Self::new(INVALID_TEXT, format!("invalid input syntax for type {type_name}: \"{}\"", lossy(input)))
+        Self::new(
+            INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type {type_name}: \"{}\"", lossy(input)),
+        )
     }
 
     /// `value "99999999999" is out of range for type integer`
     #[must_use]
     pub(crate) fn range(type_name: &str, input: &[u8]) -> Self {
-        Self::new(OUT_OF_RANGE, format!("value \"{}\" is out of range for type {type_name}", lossy(input)))
+        Self::new(
+            NUMERIC_VALUE_OUT_OF_RANGE,
+            format!("value \"{}\" is out of range for type {type_name}", lossy(input)),
+        )
     }
 
     /// The error for a binary value without any bytes.
@@ -76,7 +69,7 @@ impl ValueError {
         if given < wanted {
             Self::new(PROTOCOL_VIOLATION, "insufficient data left in message")
         } else {
-            Self::new(INVALID_BINARY, "incorrect binary data format")
+            Self::new(INVALID_BINARY_REPRESENTATION, "incorrect binary data format")
         }
     }
 }

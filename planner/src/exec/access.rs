@@ -8,6 +8,7 @@ use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass, PUBLIC_SCHEMA_OID, Privileges};
+use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 
 use super::actor::{Actor, denied};
 use super::catalog::{PUBLIC, StatementCatalog};
@@ -72,7 +73,7 @@ impl StatementCatalog {
         if is_own || self.actor.owns(&self.view.access(oid)) {
             return Ok(());
         }
-        Err(SqlError::new("42501", format!("must be owner of {kind} {name}")))
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("must be owner of {kind} {name}")))
     }
 
     /// Checks for the privilege to read what a query names.

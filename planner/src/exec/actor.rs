@@ -7,6 +7,7 @@ use meridian_proto::RoleId;
 use meridian_proto::role::{
     Access, EVERYBODY, ObjectClass, PREDEFINED, PUBLIC_SCHEMA_OID, Privileges, READ_ALL_DATA, Role, WRITE_ALL_DATA,
 };
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, UNDEFINED_OBJECT};
 
 use crate::error::SqlError;
 
@@ -118,7 +119,7 @@ pub(crate) fn role_name(view: &CatalogView, role: RoleId) -> Option<String> {
 /// The role of that name, predefined ones included.
 pub(crate) fn role_id(view: &CatalogView, name: &str) -> Result<RoleId, SqlError> {
     let predefined = || PREDEFINED.iter().find(|(_, known)| *known == name).map(|(id, _)| *id);
-    let missing = || SqlError::new("42704", format!("role \"{name}\" does not exist"));
+    let missing = || SqlError::new(UNDEFINED_OBJECT, format!("role \"{name}\" does not exist"));
     view.role_by_name(name).map(|role| role.id).or_else(predefined).ok_or_else(missing)
 }
 
@@ -144,7 +145,7 @@ pub(crate) fn access_items(view: &CatalogView, access: &Access, class: ObjectCla
 }
 
 pub(super) fn denied(what: &str, name: &str) -> SqlError {
-    SqlError::new("42501", format!("permission denied for {what} {name}"))
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for {what} {name}"))
 }
 
 #[cfg(test)]

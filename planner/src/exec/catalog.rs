@@ -12,6 +12,7 @@ use meridian_proto::catalog::{CatalogDelta, NounKey, Table};
 use meridian_proto::command::Command;
 use meridian_proto::continuous::Progress;
 use meridian_proto::object::{Comment, Object, ObjectKind};
+use meridian_proto::sqlstate::WRONG_OBJECT_TYPE;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ChunkId, ColumnId, NodeId, TableId};
 
@@ -321,7 +322,7 @@ impl StatementCatalog {
     /// Finds a table to write to; fails if there is none.
     pub(crate) fn target(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
         self.resolve(name).ok_or_else(|| match self.object(name) {
-            Some(_) => SqlError::new("42809", format!("\"{}\" is not a table", name.name)),
+            Some(_) => SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", name.name)),
             None => name.not_found(),
         })
     }

@@ -29,6 +29,7 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_proto::SqlType;
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 
 pub(super) use self::data_nodes::node_row;
 pub(super) use self::jobs::alter_job;
@@ -272,11 +273,12 @@ impl Environment {
         if !self.read_only {
             return Ok(());
         }
-        Err(SqlError::new("25006", format!("cannot execute {function}() in a read-only transaction")))
+        Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, format!("cannot execute {function}() in a read-only transaction")))
     }
 
     pub(super) fn tell(&self, severity: &'static str, message: String, hint: Option<&str>) {
-        let notice = Notice { severity, sqlstate: "00000".to_owned(), message, hint: hint.map(str::to_owned) };
+        let notice =
+            Notice { severity, sqlstate: SUCCESSFUL_COMPLETION.to_owned(), message, hint: hint.map(str::to_owned) };
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 }

@@ -11,6 +11,7 @@ use futures::FutureExt;
 use meridian_client::cluster::ChunkSizes;
 use meridian_proto::catalog::{Chunk, Hypertable, Table};
 use meridian_proto::command::{Command, Reply};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_TABLE};
 use meridian_proto::{ChunkId, NodeId, TimeRange};
 
 use super::catalog::StatementCatalog;
@@ -90,7 +91,7 @@ fn show_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<Row>, S
 /// The hypertable of a call, and its chunks between the call's bounds.
 fn chosen(catalog: &StatementCatalog, call: &SetCall) -> Result<(Arc<Table>, Vec<Arc<Chunk>>), SqlError> {
     let Some(relation) = &call.relation else {
-        return Err(SqlError::new("42P01", "invalid hypertable or continuous aggregate"));
+        return Err(SqlError::new(UNDEFINED_TABLE, "invalid hypertable or continuous aggregate"));
     };
     let table = catalog.hypertable(relation)?;
     let fits = |chunk: &Arc<Chunk>| {
@@ -116,7 +117,7 @@ fn names_of(table: &Table, chunks: impl Iterator<Item = ChunkId>) -> Vec<Row> {
 async fn drop_chunks(catalog: &StatementCatalog, call: &SetCall) -> Result<Vec<Row>, SqlError> {
     call.environment.check_may_write("drop_chunks")?;
     if call.older_than.is_none() && call.newer_than.is_none() {
-        return Err(SqlError::new("22023", "invalid time range for dropping chunks")
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid time range for dropping chunks")
             .with_hint("At least one of older_than and newer_than must be provided."));
     }
     let (table, chunks) = chosen(catalog, call)?;
@@ -143,7 +144,7 @@ impl StatementCatalog {
         }
         match self.change_now(Command::DropChunks { table: table.id, chunks }).await? {
             Reply::Chunks(dropped) => Ok(dropped),
-            other => Err(SqlError::new("XX000", format!("dropped chunks came to {other:?}"))),
+            other => Err(SqlError::new(INTERNAL_ERROR, format!("dropped chunks came to {other:?}"))),
         }
     }
 }

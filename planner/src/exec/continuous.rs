@@ -9,6 +9,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::continuous::{Continuous, Progress, TimeSet};
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, UNDEFINED_TABLE};
 use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
 
 use super::catalog::{PUBLIC, StatementCatalog};
@@ -118,8 +119,8 @@ impl Aggregate {
         query.order_by = None;
         let is_source = |name: &Name| owners.storage(name).is_some_and(|table| table.id == self.source.id);
         let source = self.relations()?.into_iter().find(is_source);
-        let source =
-            source.ok_or_else(|| SqlError::new("42P01", format!("the source of \"{}\" is gone", self.object.name)))?;
+        let source = source
+            .ok_or_else(|| SqlError::new(UNDEFINED_TABLE, format!("the source of \"{}\" is gone", self.object.name)))?;
         let (namespace, times) = (source.schema.as_deref().unwrap_or(PUBLIC), self.grid()?.times_of(range));
         let rows = rows_within(namespace, &source.name, time_column(&self.source)?, &times)?;
         map_relations(&query.to_string(), &mut |name| (*name == source).then(|| format!("({rows})")))
@@ -138,7 +139,7 @@ impl Aggregate {
 
 pub(crate) fn time_column(table: &Table) -> Result<&Column, SqlError> {
     let column = table.hypertable().and_then(|hypertable| table.schema.column(hypertable.time_column));
-    column.ok_or_else(|| SqlError::new("TS001", format!("table \"{}\" is not a hypertable", table.name)))
+    column.ok_or_else(|| SqlError::new(HYPERTABLE_NOT_EXIST, format!("table \"{}\" is not a hypertable", table.name)))
 }
 
 /// The outer bounds of the times are conditions of their own, by which chunks are pruned.

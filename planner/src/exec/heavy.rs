@@ -22,6 +22,7 @@ use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedL
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::StreamExt;
 use meridian_fragment::inherit_account;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, PROGRAM_LIMIT_EXCEEDED};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
@@ -221,10 +222,10 @@ impl Drop for Task {
 fn ended(error: &JoinError) -> SqlError {
     // Arrow panics if the texts of a batch exceed 2 GiB. This happens when a join repeats a long value in many rows.
     if error.is_panic() && error.to_string().contains("offset overflow") {
-        return SqlError::new("54000", "values of a batch of rows are too long together")
+        return SqlError::new(PROGRAM_LIMIT_EXCEEDED, "values of a batch of rows are too long together")
             .with_hint("Join fewer rows, or leave the long values out.");
     }
-    SqlError::new("XX000", format!("internal error: the query's task ended: {error}"))
+    SqlError::new(INTERNAL_ERROR, format!("internal error: the query's task ended: {error}"))
 }
 
 #[cfg(test)]

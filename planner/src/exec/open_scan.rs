@@ -20,6 +20,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::catalog::StatementCatalog;
 use super::filled::filled;
@@ -104,11 +105,11 @@ impl Relations for OpenCatalog<'_> {
     }
 
     fn time_type(&self, relation: &str) -> Result<SqlType, SqlError> {
-        Err(SqlError::new("XX000", format!("{relation} is looked at by one statement")))
+        Err(SqlError::new(INTERNAL_ERROR, format!("{relation} is looked at by one statement")))
     }
 
     fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {
-        Err(SqlError::new("XX000", format!("the rows of {} are those of one statement", call.function.name())))
+        Err(SqlError::new(INTERNAL_ERROR, format!("the rows of {} are those of one statement", call.function.name())))
     }
 }
 
@@ -118,11 +119,11 @@ struct Unnamed;
 
 impl Objects for Unnamed {
     fn find(&self, catalog_type: CatalogType, name: &str) -> Result<u32, SqlError> {
-        Err(SqlError::new("XX000", format!("{} {name} is looked up by one statement", catalog_type.name())))
+        Err(SqlError::new(INTERNAL_ERROR, format!("{} {name} is looked up by one statement", catalog_type.name())))
     }
 
     fn name(&self, catalog_type: CatalogType, oid: u32) -> Result<Option<String>, SqlError> {
-        Err(SqlError::new("XX000", format!("{} {oid} is named by one statement", catalog_type.name())))
+        Err(SqlError::new(INTERNAL_ERROR, format!("{} {oid} is named by one statement", catalog_type.name())))
     }
 }
 

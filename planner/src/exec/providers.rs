@@ -7,6 +7,7 @@ use datafusion::logical_expr::ScalarUDF;
 use meridian_proto::SqlType;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::catalog::{PUBLIC, StatementCatalog};
 use super::chunk_rows::rows_of;
@@ -110,7 +111,7 @@ impl Relations for StatementCatalog {
         let table = self.hypertable(relation)?;
         let time = table.hypertable().and_then(|hypertable| table.schema.column(hypertable.time_column));
         time.map(|column| column.sql_type.clone())
-            .ok_or_else(|| SqlError::new("XX000", format!("table \"{}\" has no time column", table.name)))
+            .ok_or_else(|| SqlError::new(INTERNAL_ERROR, format!("table \"{}\" has no time column", table.name)))
     }
 
     fn rows_of(&self, call: SetCall) -> Result<Arc<dyn TableProvider>, SqlError> {

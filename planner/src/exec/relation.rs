@@ -6,6 +6,7 @@ use std::sync::Arc;
 use meridian_proto::ChunkId;
 use meridian_proto::catalog::{Chunk, ChunkState, Hypertable, Table};
 pub(crate) use meridian_proto::continuous::INTERNAL;
+use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, UNDEFINED_TABLE};
 
 use super::catalog::{StatementCatalog, without_hidden};
 use super::continuous::Aggregate;
@@ -62,7 +63,7 @@ impl StatementCatalog {
     fn relation_by_oid(&self, oid: u32) -> Result<Relation, SqlError> {
         let table = self.tables().into_iter().find(|table| table.id.0 == oid).map(Relation::Table);
         let chunk = || self.chunk(self.view.chunks().find(|chunk| chunk.oid == oid)?);
-        let missing = || SqlError::new("42P01", format!("relation with OID {oid} does not exist"));
+        let missing = || SqlError::new(UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
         let stored = || Some(Relation::Table(self.aggregate_by_oid(oid)?.materialization));
         table.or_else(stored).or_else(chunk).ok_or_else(missing)
     }
@@ -90,7 +91,7 @@ impl StatementCatalog {
             Relation::Table(table) if table.hypertable().is_some() => Ok(table),
             other => {
                 let message = format!("\"{}\" is not a hypertable or a continuous aggregate", other.name());
-                Err(SqlError::new("TS001", message)
+                Err(SqlError::new(HYPERTABLE_NOT_EXIST, message)
                     .with_hint("The operation is only possible on a hypertable or continuous aggregate."))
             }
         }
@@ -100,8 +101,12 @@ impl StatementCatalog {
     pub(crate) fn owned_aggregate(&self, text: &str) -> Result<Aggregate, SqlError> {
         let relation = self.relation(text)?;
         let found = if let Relation::Table(table) = &relation { self.aggregate_in(table.id) } else { None };
-        let other =
-            || SqlError::new("22023", format!("relation \"{}\" is not a continuous aggregate", relation.name()));
+        let other = || {
+            SqlError::new(
+                INVALID_PARAMETER_VALUE,
+                format!("relation \"{}\" is not a continuous aggregate", relation.name()),
+            )
+        };
         let aggregate = found.ok_or_else(other)?;
         self.check_owner(aggregate.object.oid, "view", &aggregate.object.name).map(|()| aggregate)
     }

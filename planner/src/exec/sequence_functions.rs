@@ -13,6 +13,9 @@ use datafusion::logical_expr::{
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{
+    NUMERIC_VALUE_OUT_OF_RANGE, OBJECT_NOT_IN_PREREQUISITE_STATE, UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
+};
 
 use super::catalog::StatementCatalog;
 use crate::error::SqlError;
@@ -124,14 +127,15 @@ impl SequenceFunction {
                     let undefined = || {
                         let message =
                             format!("currval of sequence \"{}\" is not yet defined in this session", object.name);
-                        SqlError::new("55000", message)
+                        SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message)
                     };
                     sequences.current(session, Some(object.oid)).ok_or_else(undefined).map(Some)
                 };
                 Ok(Arc::new((0..rows).map(current).collect::<Result<Int64Array, SqlError>>()?))
             }
             Function::Last => {
-                let undefined = || SqlError::new("55000", "lastval is not yet defined in this session");
+                let undefined =
+                    || SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "lastval is not yet defined in this session");
                 let last = sequences.current(session, None).ok_or_else(undefined)?;
                 Ok(Arc::new(Int64Array::from(vec![last; rows])))
             }
@@ -156,7 +160,7 @@ impl SequenceFunction {
         if names.data_type().is_integer() {
             let oids = cast(names, &DataType::Int64)?;
             let oid = oids.as_primitive::<Int64Type>().value(row);
-            let missing = || SqlError::new("42P01", format!("relation with OID {oid} does not exist"));
+            let missing = || SqlError::new(UNDEFINED_TABLE, format!("relation with OID {oid} does not exist"));
             let found = self.catalog.objects().into_iter().find(|object| i64::from(object.oid) == oid);
             let object = found.ok_or_else(missing)?;
             self.catalog.check_sequence(&object, self.function.privileges())?;
@@ -166,7 +170,7 @@ impl SequenceFunction {
         let name = Name::parse(names.as_string::<i32>().value(row))?;
         let object = self.catalog.object(&name).ok_or_else(|| name.not_found())?;
         if !matches!(object.kind, ObjectKind::Sequence(_)) {
-            return Err(SqlError::new("42809", format!("\"{}\" is not a sequence", name.name)));
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a sequence", name.name)));
         }
         self.catalog.check_sequence(&object, self.function.privileges())?;
         Ok(Some(Object::clone(&object)))
@@ -186,7 +190,7 @@ impl SequenceFunction {
             let (min, max) = (sequence.min, sequence.max);
             let message =
                 format!("setval: value {value} is out of bounds for sequence \"{}\" ({min}..{max})", object.name);
-            return Err(SqlError::new("22003", message));
+            return Err(SqlError::new(NUMERIC_VALUE_OUT_OF_RANGE, message));
         }
         let next = if is_called { next_after(sequence, value) } else { Some(value) };
         sequence.next = next;

@@ -20,6 +20,7 @@ use meridian_client::cluster::scan::with_schema;
 use meridian_client::cluster::{Cluster, Fragment, PlanObject, ScanPart, ScanStream};
 use meridian_fragment::gap_fill::GapFillExec;
 use meridian_fragment::{FRAGMENT_VERSION, SharedFragment, encode};
+use meridian_proto::sqlstate::{OUT_OF_MEMORY, STATEMENT_TOO_COMPLEX};
 use meridian_proto::{CatalogVersion, ChunkId, CommandId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
@@ -52,7 +53,7 @@ impl PlannedFragment {
 
     /// Whether the gateway may succeed where a shard has failed. Gap filling sorts all groups, and shards cannot spill.
     fn needs_spilling(&self, refusal: &Refusal) -> bool {
-        refusal.sqlstate() == "53200" && self.plan.exists(|node| Ok(node.is::<GapFillExec>())).unwrap_or(false)
+        refusal.sqlstate() == OUT_OF_MEMORY && self.plan.exists(|node| Ok(node.is::<GapFillExec>())).unwrap_or(false)
     }
 }
 
@@ -67,7 +68,7 @@ impl Fragment for PlannedFragment {
         }
         // Only allowed operators are moved into fragments. So encoding fails only if the plan is nested too deeply.
         let bytes = encode(&self.plan).map_err(|error| Refusal::Statement {
-            sqlstate: "54001".to_owned(),
+            sqlstate: STATEMENT_TOO_COMPLEX.to_owned(),
             message: format!("statement too complex: {}", error.strip_backtrace()),
         })?;
         Ok(self.encoded.get_or_init(|| Bytes::from(bytes)).clone())

@@ -16,6 +16,10 @@ use datafusion::logical_expr::{
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_client::cluster::{ChunkSizes, Maintenance};
 use meridian_proto::catalog::{Chunk, Table};
+use meridian_proto::sqlstate::{
+    DUPLICATE_OBJECT, INVALID_TEXT_REPRESENTATION, OBJECT_NOT_IN_PREREQUISITE_STATE, RAISE_EXCEPTION,
+    READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
+};
 use meridian_proto::{ChunkId, SqlType};
 
 use super::catalog::StatementCatalog;
@@ -192,7 +196,10 @@ fn flag_at(column: &ArrayRef, row: usize) -> Result<bool> {
     match text.trim().to_ascii_lowercase().as_str() {
         "t" | "true" | "on" | "yes" | "1" => Ok(true),
         "f" | "false" | "off" | "no" | "0" => Ok(false),
-        _ => Err(external(SqlError::new("22P02", format!("invalid input syntax for type boolean: \"{text}\"")))),
+        _ => Err(external(SqlError::new(
+            INVALID_TEXT_REPRESENTATION,
+            format!("invalid input syntax for type boolean: \"{text}\""),
+        ))),
     }
 }
 
@@ -239,7 +246,7 @@ impl Call {
     ) -> Result<Answer, SqlError> {
         if self.environment.read_only {
             let message = format!("cannot execute {}() in a read-only transaction", self.kind.name());
-            return Err(SqlError::new("25006", message));
+            return Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, message));
         }
         let relation = self.catalog.relation(relation)?;
         let Relation::Chunk(table, chunk) = &relation else { return Err(not_a_chunk(&relation)) };
@@ -256,7 +263,7 @@ impl Call {
         let maintained = self.catalog.upkeep.maintain(chunk.id, Maintenance::Compress).await?;
         if !maintained.changed {
             let message = format!("chunk \"{}\" is already compressed", name_of(table, chunk).name());
-            self.tell("42710", message, if_not_compressed)?;
+            self.tell(DUPLICATE_OBJECT, message, if_not_compressed)?;
         }
         Ok(chunk_answer(table, chunk))
     }
@@ -267,7 +274,7 @@ impl Call {
             return Ok(chunk_answer(table, chunk));
         }
         let message = format!("chunk \"{}\" is not compressed", name_of(table, chunk).name());
-        self.tell("55000", message, if_compressed)?;
+        self.tell(OBJECT_NOT_IN_PREREQUISITE_STATE, message, if_compressed)?;
         Ok(Answer::Null)
     }
 
@@ -275,11 +282,11 @@ impl Call {
         check_enabled(table)?;
         let maintained = self.catalog.upkeep.maintain(chunk.id, Maintenance::Recompress).await?;
         if !maintained.was_compressed {
-            return Err(SqlError::new("P0001", "call compress_chunk instead of recompress_chunk"));
+            return Err(SqlError::new(RAISE_EXCEPTION, "call compress_chunk instead of recompress_chunk"));
         }
         if !maintained.changed {
             let message = format!("nothing to recompress in chunk \"{}\"", name_of(table, chunk).name());
-            let sqlstate = if if_not_compressed { "00000" } else { "P0001" };
+            let sqlstate = if if_not_compressed { SUCCESSFUL_COMPLETION } else { RAISE_EXCEPTION };
             self.tell(sqlstate, message, if_not_compressed)?;
         }
         Ok(Answer::Null)
@@ -367,5 +374,5 @@ fn not_a_chunk(relation: &Relation) -> SqlError {
         Relation::Chunk(..) => super::relation::INTERNAL,
     };
     let detail = format!("schema_name: {schema}, table_name: {}", relation.name());
-    SqlError::new("42704", "chunk not found").with_detail(detail)
+    SqlError::new(UNDEFINED_OBJECT, "chunk not found").with_detail(detail)
 }

@@ -10,6 +10,7 @@ use std::time::Duration;
 use futures::FutureExt;
 use meridian_proto::command::{Command, JobFailure};
 use meridian_proto::job::{Job, Lease};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, QUERY_CANCELED, UNDEFINED_OBJECT};
 use meridian_proto::{JobId, Refusal, TimeUs};
 use tokio::task::JoinSet;
 use tokio::time::sleep;
@@ -79,7 +80,7 @@ async fn run_job(context: Arc<GatewayContext>, job: Arc<Job>, lost: Cancellation
     info!(job = %id, run, procedure = job.procedure, "job started");
     // A run that never reports its end would keep its lease as long as the process lives.
     let ended = AssertUnwindSafe(execute(&context, &job, &lost)).catch_unwind().await;
-    let failure = match ended.unwrap_or_else(|_| Err(SqlError::new("XX000", "the job panicked"))) {
+    let failure = match ended.unwrap_or_else(|_| Err(SqlError::new(INTERNAL_ERROR, "the job panicked"))) {
         Ok(()) => {
             info!(task = "job", job = %id, run, "job succeeded");
             None
@@ -96,7 +97,7 @@ async fn execute(context: &Arc<GatewayContext>, job: &Job, lost: &CancellationTo
     let view = context.cluster.catalog.current();
     let owner =
         role_name(&view, job.action.as_ref().map_or_else(|| view.access(job.table.0).owner, |action| action.owner));
-    let owner = owner.ok_or_else(|| SqlError::new("42704", "the owner of the job does not exist"))?;
+    let owner = owner.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner of the job does not exist"))?;
     let (statement, name) = call_of(job, &view);
     let settings = vec![("application_name".to_owned(), name)];
     let mut session = Session::new(Arc::clone(context), owner, DATABASE.to_owned(), settings)?;
@@ -107,9 +108,9 @@ async fn execute(context: &Arc<GatewayContext>, job: &Job, lost: &CancellationTo
     let ended = tokio::select! {
         ended = supervised => ended.map_err(|error| supervision.failure().unwrap_or(error)),
         () = sleep(Duration::from_micros(longest.unwrap_or_default())), if longest.is_some() => {
-            Err(SqlError::new("57014", "canceling job due to max_runtime"))
+            Err(SqlError::new(QUERY_CANCELED, "canceling job due to max_runtime"))
         }
-        () = lost.cancelled() => Err(SqlError::new("57014", "canceling job that was deleted or runs elsewhere")),
+        () = lost.cancelled() => Err(SqlError::new(QUERY_CANCELED, "canceling job that was deleted or runs elsewhere")),
     };
     cancel.cancel();
     for notice in session.take_notices() {

@@ -15,6 +15,7 @@ use datafusion::sql::sqlparser::ast;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
@@ -234,7 +235,7 @@ fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<A
 }
 
 fn not_kept(why: &str) -> SqlError {
-    SqlError::new("XX000", format!("a plan with {why} is not kept"))
+    SqlError::new(INTERNAL_ERROR, format!("a plan with {why} is not kept"))
 }
 
 /// Refuses texts that are part of the plan and may be read as a time while planning: `today` means another day

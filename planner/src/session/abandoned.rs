@@ -2,6 +2,7 @@
 //! the tables of its transaction are gone then, and their names would find lasting tables instead.
 
 use meridian_proto::Refusal;
+use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, TRANSACTION_RESOLUTION_UNKNOWN};
 
 use super::Session;
 use super::temporary::Temporary;
@@ -37,13 +38,13 @@ impl Session {
     /// The error with which the connection ends after a failed request, if it must end. The outcome of a commit that is
     /// unknown must be told first, so the session ends with the next request then.
     pub(crate) fn fatal_after(&mut self, error: &SqlError) -> Option<SqlError> {
-        let is_known = error.sqlstate != "08007";
+        let is_known = error.sqlstate != TRANSACTION_RESOLUTION_UNKNOWN;
         self.check_workspaces().err().and(self.reason_to_end()).filter(|_| is_known)
     }
 
     fn reason_to_end(&self) -> Option<SqlError> {
         self.is_abandoned.then(|| {
-            SqlError::new("57P01", "terminating connection because its access node was taken for dead")
+            SqlError::new(ADMIN_SHUTDOWN, "terminating connection because its access node was taken for dead")
                 .with_detail("The session's temporary tables and uncommitted schema changes were dropped.")
                 .with_hint("Connect again.")
         })

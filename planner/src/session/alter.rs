@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
 use meridian_proto::command::{Command, SetCompression};
 use meridian_proto::compression::{Compression, CompressionError};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -29,13 +30,13 @@ impl Session {
             if !alter.if_exists {
                 return Err(missing);
             }
-            self.notice("NOTICE", "00000", format!("{}, skipping", missing.message));
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", missing.message));
             return Ok(done("ALTER TABLE"));
         };
 
         catalog.check_table_owner(&table)?;
         let Some(hypertable) = table.hypertable() else {
-            return Err(SqlError::new("22023", "unrecognized parameter namespace \"timescaledb\""));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "unrecognized parameter namespace \"timescaledb\""));
         };
         let change = alter.options.change()?;
         if hypertable.compression.is_some() {

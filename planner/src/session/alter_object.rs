@@ -8,6 +8,7 @@ use meridian_proto::command::Command;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind, Sequence};
 use meridian_proto::role::{AccessChange, ObjectName};
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE, INVALID_PARAMETER_VALUE, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -70,14 +71,17 @@ impl Session {
             (ObjectChange::AddLabel { label, if_not_exists, .. }, ObjectKind::Enum(labels))
                 if labels.contains(label) =>
             {
-                self.skip_if(*if_not_exists, SqlError::new("42710", format!("enum label \"{label}\" already exists")))
+                self.skip_if(
+                    *if_not_exists,
+                    SqlError::new(DUPLICATE_OBJECT, format!("enum label \"{label}\" already exists")),
+                )
             }
             (ObjectChange::AddLabel { label, beside, .. }, ObjectKind::Enum(labels)) => {
                 let mut labels = labels.clone();
                 labels.insert(place_of_label(&labels, beside.as_ref())?, label.clone());
                 self.keep_altered(Object { kind: ObjectKind::Enum(labels), ..object.clone() })
             }
-            _ => Err(SqlError::new("42809", format!("\"{}\" is another kind of object", object.name))),
+            _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is another kind of object", object.name))),
         }
     }
 
@@ -160,7 +164,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let owner = self.role_of(owner, catalog)?;
         if !catalog.actor.is_member(owner) {
-            return Err(SqlError::new("42501", "must be member of the new owner"));
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
         }
         self.keep(Command::ChangeAccess { object, change: AccessChange::Own(owner) })
     }
@@ -168,6 +172,6 @@ impl Session {
 
 fn place_of_label(labels: &[String], beside: Option<&(String, bool)>) -> Result<usize, SqlError> {
     let Some((neighbour, is_after)) = beside else { return Ok(labels.len()) };
-    let missing = || SqlError::new("22023", format!("\"{neighbour}\" is not an existing enum label"));
+    let missing = || SqlError::new(INVALID_PARAMETER_VALUE, format!("\"{neighbour}\" is not an existing enum label"));
     Ok(labels.iter().position(|label| label == neighbour).ok_or_else(missing)? + usize::from(*is_after))
 }

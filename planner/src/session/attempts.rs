@@ -7,6 +7,9 @@ use std::time::Duration;
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::LockWait;
 use meridian_proto::CatalogVersion;
+use meridian_proto::sqlstate::{
+    DEADLOCK_DETECTED, DUPLICATE_SCHEMA, DUPLICATE_TABLE, LOCK_NOT_AVAILABLE, SERIALIZATION_FAILURE,
+};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
@@ -109,7 +112,7 @@ impl Session {
                 _ => Box::pin(self.attempt(statement, parameters, cancel)).await,
             };
             match result {
-                Err(error) if error.sqlstate == "40001" && attempts < ATTEMPTS_MAX => {}
+                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && attempts < ATTEMPTS_MAX => {}
                 Err(error) if mark.is_none() && attempts == 1 && has_lost_race(statement, &error) => {}
                 result => return result,
             }
@@ -155,12 +158,15 @@ impl Session {
                     writes.wait_for_chunk(chunk, wait).await?;
                 }
                 if chunk.is_none() && started.elapsed() > UNSEEN_WAIT_MAX {
-                    return Err(SqlError::new("40P01", "deadlock presumed: a concurrent schema change does not end"));
+                    return Err(SqlError::new(
+                        DEADLOCK_DETECTED,
+                        "deadlock presumed: a concurrent schema change does not end",
+                    ));
                 }
             }
             self.wait_for_claimant(&view, table).await?;
             if matches!(wait, LockWait::AtMost(most) if started.elapsed() >= most) {
-                return Err(SqlError::new("55P03", "canceling statement due to lock timeout"));
+                return Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
             }
             let next =
                 gateway.cluster.catalog.wait_for(CatalogVersion(view.version().0 + 1), Instant::now() + PAUSE_MAX);
@@ -172,7 +178,7 @@ impl Session {
 
 /// Whether another session has created the object of an IF NOT EXISTS between the check and the commit.
 fn has_lost_race(statement: &Statement, error: &SqlError) -> bool {
-    matches!(error.sqlstate.as_str(), "42P06" | "42P07")
+    matches!(error.sqlstate.as_str(), DUPLICATE_SCHEMA | DUPLICATE_TABLE)
         && match statement {
             Statement::CreateObject(create) => create.if_not_exists,
             Statement::CreateTableAs(create) => create.if_not_exists,

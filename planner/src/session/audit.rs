@@ -1,6 +1,7 @@
 //! The statements of the audit log: changes of definitions, roles and privileges, and denied statements. A statement is
 //! logged when it has run, whether its transaction commits or not.
 
+use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use tracing::info;
 
 use super::Session;
@@ -19,7 +20,7 @@ impl Session {
             (Statement::CreateHypertable(call), Ok(_)) => call.function,
             (Statement::ComputedCall(call), Ok(_)) => call.function,
             (_, Ok(Outcome::Done { tag })) if AUDITED.iter().any(|word| tag.starts_with(word)) => tag,
-            (_, Err(error)) if error.sqlstate == "42501" => "permission denied",
+            (_, Err(error)) if error.sqlstate == INSUFFICIENT_PRIVILEGE => "permission denied",
             _ => return,
         };
         let text = self.present.as_ref().map(Present::query);

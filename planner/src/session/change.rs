@@ -26,6 +26,7 @@ use meridian_proto::role::Privileges;
 use meridian_proto::row_hash::row_hashes;
 use meridian_proto::rows::batch_bytes;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, WINDOWING_ERROR};
 use meridian_proto::{ColumnId, SqlType};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -480,7 +481,7 @@ pub(super) fn valued(
 fn check_per_row(plan: &LogicalPlan) -> Result<(), SqlError> {
     match plan {
         LogicalPlan::Projection(projection) => check_per_row(&projection.input),
-        LogicalPlan::Window(_) => Err(SqlError::new("42P20", "window functions are not allowed in UPDATE")),
+        LogicalPlan::Window(_) => Err(SqlError::new(WINDOWING_ERROR, "window functions are not allowed in UPDATE")),
         LogicalPlan::Unnest(_) => Err(SqlError::unsupported("set-returning functions are not allowed in UPDATE")),
         _ => Ok(()),
     }
@@ -493,5 +494,5 @@ pub(super) fn whole_rows(table: &Table, columns: Vec<ArrayRef>, rows: usize) -> 
 
 pub(super) fn hashes_of_rows(table: &Table, batch: &RecordBatch) -> Result<Vec<u128>, SqlError> {
     let columns = table.schema.columns.iter().map(|column| column.id).zip(batch.columns());
-    row_hashes(columns, batch.num_rows()).map_err(|error| SqlError::new("XX000", error.to_string()))
+    row_hashes(columns, batch.num_rows()).map_err(|error| SqlError::new(INTERNAL_ERROR, error.to_string()))
 }

@@ -9,6 +9,9 @@ use meridian_proto::command::Command;
 use meridian_proto::constraint::{Constraint, ConstraintKind, Generated, GeneratedKind};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::schema::{Column, HIDDEN_PREFIX};
+use meridian_proto::sqlstate::{
+    DUPLICATE_COLUMN, INVALID_TABLE_DEFINITION, OBJECT_NOT_IN_PREREQUISITE_STATE, RESERVED_NAME, SYNTAX_ERROR,
+};
 use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -157,7 +160,7 @@ impl Session {
                 "cannot drop not-null constraint from a time-partitioned column \"{name}\""
             )));
         } else if table.primary_key().is_some_and(|key| key.columns.contains(&column.id)) {
-            return Err(SqlError::new("42P16", format!("column \"{name}\" is in a primary key")));
+            return Err(SqlError::new(INVALID_TABLE_DEFINITION, format!("column \"{name}\" is in a primary key")));
         }
         column_mut(&mut table, name)?.not_null = not_null;
         self.keep_table(table)
@@ -173,7 +176,7 @@ impl Session {
         if let Some(kind) = table.generated(named_column(&table, name)?.id) {
             let kind = if matches!(kind, GeneratedKind::Stored(_)) { "a generated" } else { "an identity" };
             return Err(SqlError::new(
-                "42601",
+                SYNTAX_ERROR,
                 format!("column \"{name}\" of relation \"{}\" is {kind} column", table.name),
             ));
         }
@@ -196,7 +199,7 @@ impl Session {
         if !column.not_null || column.default.is_some() || before.generated(column.id).is_some() {
             let message =
                 format!("column \"{name}\" of relation \"{}\" must be NOT NULL and without default", before.name);
-            return Err(SqlError::new("55000", message));
+            return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message));
         }
         let (id, sequence) = (column.id, options.create(&column.sql_type)?);
         self.keep_new_object(sequence_for(&before, column, &sequence, options.name.clone(), catalog), catalog).await?;
@@ -219,8 +222,10 @@ impl Session {
         let sequence = catalog.objects().into_iter().find(|object| sequence_owner(object) == Some((table.id, column)));
         let Some((place, sequence)) = place.zip(sequence) else {
             let message = format!("column \"{name}\" of relation \"{}\" is not an identity column", table.name);
-            return self
-                .skip_if(matches!(change, IdentityChange::Drop { if_exists: true }), SqlError::new("55000", message));
+            return self.skip_if(
+                matches!(change, IdentityChange::Drop { if_exists: true }),
+                SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message),
+            );
         };
         match change {
             IdentityChange::Restart(options) => {
@@ -257,10 +262,13 @@ impl Session {
 
 pub(super) fn check_column_name(table: &Table, name: &str) -> Result<(), SqlError> {
     if name.starts_with(HIDDEN_PREFIX) {
-        return Err(SqlError::new("42939", format!("column name \"{name}\" is reserved")));
+        return Err(SqlError::new(RESERVED_NAME, format!("column name \"{name}\" is reserved")));
     }
     if table.schema.position(name).is_some() {
-        return Err(SqlError::new("42701", format!("column \"{name}\" of relation \"{}\" already exists", table.name)));
+        return Err(SqlError::new(
+            DUPLICATE_COLUMN,
+            format!("column \"{name}\" of relation \"{}\" already exists", table.name),
+        ));
     }
     Ok(())
 }

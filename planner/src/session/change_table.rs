@@ -4,6 +4,7 @@
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::Constraint;
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, INTERNAL_ERROR, WRONG_OBJECT_TYPE};
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use tokio_util::sync::CancellationToken;
@@ -67,7 +68,7 @@ impl Session {
         let change = match change.actions.as_slice() {
             [TableAction::RenameTable { to }] => ObjectChange::Rename(to.clone()),
             [TableAction::Own { owner }] => ObjectChange::Own(owner.clone()),
-            _ => return Err(SqlError::new("42809", format!("\"{}\" is not a table", object.name))),
+            _ => return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a table", object.name))),
         };
         self.change_object(&object, &change, catalog).await
     }
@@ -88,7 +89,7 @@ impl Session {
             TableAction::RenameColumn { from, to } => self.rename_column(table, from, to, &catalog),
             TableAction::SetNotNull { column, not_null } => self.set_not_null(id, column, *not_null, cancel).await,
             TableAction::SetDefault { column, default } => self.set_default(id, column, default.clone()).await,
-            TableAction::SetType(_) => Err(SqlError::new("XX000", "types are changed together")),
+            TableAction::SetType(_) => Err(SqlError::new(INTERNAL_ERROR, "types are changed together")),
             TableAction::AddIdentity { column, is_always, sequence } => {
                 self.add_identity(table, column, *is_always, sequence, &catalog).await
             }
@@ -104,7 +105,7 @@ impl Session {
             TableAction::Own { owner } => self.give_to(owner, relation_name(&table.namespace, &table.name), &catalog),
             TableAction::AddConstraint(spec) => self.add_constraint(id, spec, cancel).await,
             TableAction::AddIndex { spec, if_not_exists } => match self.add_constraint(id, spec, cancel).await {
-                Err(taken) if taken.sqlstate == "42P07" => self.skip_if(*if_not_exists, taken),
+                Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(*if_not_exists, taken),
                 added => added,
             },
             TableAction::DropConstraint { name, cascade, .. }

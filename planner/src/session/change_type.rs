@@ -8,6 +8,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::ObjectKind;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::DATATYPE_MISMATCH;
 use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -95,10 +96,10 @@ impl Session {
         let Ok(value) = planning.expression(&parse_expression(value)?, &columns, &[]) else { return Ok(()) };
         let Column { name, sql_type, .. } = column;
         match assign(value, &columns, name, sql_type, &planning.environment().format) {
-            Err(error) if error.sqlstate == "42804" => {
+            Err(error) if error.sqlstate == DATATYPE_MISMATCH => {
                 let message = format!("column \"{name}\" cannot be cast automatically to type {sql_type}");
                 let hint = format!("You might need to specify \"USING {name}::{sql_type}\".");
-                Err(SqlError::new("42804", message).with_hint(hint))
+                Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint(hint))
             }
             _ => Ok(()),
         }

@@ -8,6 +8,10 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, Key};
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{
+    DATATYPE_MISMATCH, DUPLICATE_COLUMN, DUPLICATE_OBJECT, INVALID_FOREIGN_KEY, INVALID_TABLE_DEFINITION,
+    UNDEFINED_COLUMN, UNDEFINED_OBJECT,
+};
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
 
@@ -52,10 +56,10 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
         SpecKind::Key(key) => {
             if key.is_primary && table.primary_key().is_some() {
                 let message = format!("multiple primary keys for table \"{}\" are not allowed", table.name);
-                return Err(SqlError::new("42P16", message));
+                return Err(SqlError::new(INVALID_TABLE_DEFINITION, message));
             }
             if columns.iter().collect::<BTreeSet<_>>().len() < columns.len() {
-                return Err(SqlError::new("42701", "a column appears twice in a key"));
+                return Err(SqlError::new(DUPLICATE_COLUMN, "a column appears twice in a key"));
             }
             (
                 ConstraintKind::Key(key.clone()),
@@ -79,7 +83,7 @@ fn constraint(table: &Table, spec: &ConstraintSpec, catalog: &StatementCatalog) 
             let (id, referred) = referred(table, other, named, catalog)?;
             if referred.len() != columns.len() {
                 let message = "number of referencing and referenced columns for foreign key disagree";
-                return Err(SqlError::new("42830", message));
+                return Err(SqlError::new(INVALID_FOREIGN_KEY, message));
             }
             let other = catalog.table(id).filter(|_| id != table.id);
             check_comparable((table, &columns), (other.as_deref().unwrap_or(table), &referred))?;
@@ -109,7 +113,10 @@ pub(super) fn check_constraint_name(table: &Table, name: &str) -> Result<(), Sql
     if table.constraints.iter().all(|other| other.name != name) {
         return Ok(());
     }
-    Err(SqlError::new("42710", format!("constraint \"{name}\" for relation \"{}\" already exists", table.name)))
+    Err(SqlError::new(
+        DUPLICATE_OBJECT,
+        format!("constraint \"{name}\" for relation \"{}\" already exists", table.name),
+    ))
 }
 
 pub(super) fn has_index(constraint: &Constraint) -> bool {
@@ -157,7 +164,9 @@ fn check_comparable(own: (&Table, &[ColumnId]), key: (&Table, &[ColumnId])) -> R
                 "Key columns \"{}\" and \"{}\" are of incompatible types: {} and {}.",
                 from.name, to.name, from.sql_type, to.sql_type
             );
-            return Err(SqlError::new("42804", "foreign key constraint cannot be implemented").with_detail(detail));
+            return Err(
+                SqlError::new(DATATYPE_MISMATCH, "foreign key constraint cannot be implemented").with_detail(detail)
+            );
         }
     }
     Ok(())
@@ -165,7 +174,7 @@ fn check_comparable(own: (&Table, &[ColumnId]), key: (&Table, &[ColumnId])) -> R
 
 pub(super) fn ids(table: &Table, names: &[String]) -> Result<Vec<ColumnId>, SqlError> {
     let id = |name: &String| {
-        let missing = || SqlError::new("42703", format!("column \"{name}\" named in key does not exist"));
+        let missing = || SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" named in key does not exist"));
         table.schema.position(name).map(|position| table.schema.columns[position].id).ok_or_else(missing)
     };
     names.iter().map(id).collect()
@@ -189,7 +198,10 @@ fn referred(
     }
     if workspace_of(&own.namespace) != workspace_of(&other.namespace) {
         let kind = if workspace_of(&own.namespace).is_some() { "temporary" } else { "permanent" };
-        return Err(SqlError::new("42P16", format!("constraints on {kind} tables may reference only {kind} tables")));
+        return Err(SqlError::new(
+            INVALID_TABLE_DEFINITION,
+            format!("constraints on {kind} tables may reference only {kind} tables"),
+        ));
     }
     let id = other.id;
     if !columns.is_empty() {
@@ -202,13 +214,13 @@ fn referred(
         if !other.constraints.iter().any(|key| key.is_key_of(&columns)) {
             let message =
                 format!("there is no unique constraint matching given keys for referenced table \"{}\"", other.name);
-            return Err(SqlError::new("42830", message));
+            return Err(SqlError::new(INVALID_FOREIGN_KEY, message));
         }
         return Ok((id, columns));
     }
     let Some(key) = other.primary_key() else {
         let message = format!("there is no primary key for referenced table \"{}\"", other.name);
-        return Err(SqlError::new("42704", message));
+        return Err(SqlError::new(UNDEFINED_OBJECT, message));
     };
     Ok((id, key.columns.clone()))
 }

@@ -8,6 +8,7 @@ mod alter;
 
 use std::sync::Arc;
 
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, UNDEFINED_TABLE, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -62,15 +63,15 @@ impl Session {
             return catalog.check_owner(aggregate.object.oid, "view", &name.name).map(|()| Some(aggregate));
         }
         if catalog.namespace_of(name).is_some() {
-            return Err(SqlError::new("42809", format!("\"{}\" is not a materialized view", name.name)));
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a materialized view", name.name)));
         }
-        let missing = SqlError::new("42P01", format!("materialized view \"{}\" does not exist", name.name));
+        let missing = SqlError::new(UNDEFINED_TABLE, format!("materialized view \"{}\" does not exist", name.name));
         self.skip_if(if_exists, missing).map(|()| None)
     }
 
     fn check_outside_block(&self, what: &str) -> Result<(), SqlError> {
         if self.transaction.as_ref().is_some_and(|open| !open.implicit) {
-            return Err(SqlError::new("25001", format!("{what} cannot run inside a transaction block")));
+            return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{what} cannot run inside a transaction block")));
         }
         Ok(())
     }

@@ -7,6 +7,7 @@ use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::copy::{CopyFormat, CopyOptions};
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{INVALID_COLUMN_REFERENCE, PROTOCOL_VIOLATION, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -37,7 +38,7 @@ impl Session {
         let mut given = positions(&table, &copy.columns)?;
         given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
         if given.len() < copy.columns.len() {
-            return Err(SqlError::new("42P10", "generated columns cannot be used in COPY"));
+            return Err(SqlError::new(INVALID_COLUMN_REFERENCE, "generated columns cannot be used in COPY"));
         }
         let column = |position: &usize| {
             let column = &table.schema.columns[*position];
@@ -91,7 +92,7 @@ impl Session {
     pub async fn copy_abort(&mut self, reason: &str) -> SqlError {
         // Dropping the COPY aborts its own transaction. `on_error` marks an open one as failed.
         self.copy = None;
-        SqlError::new("57014", format!("COPY from stdin failed: {reason}"))
+        SqlError::new(QUERY_CANCELED, format!("COPY from stdin failed: {reason}"))
     }
 
     pub(super) async fn copy_to(&mut self, copy: &CopyTo, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
@@ -104,5 +105,5 @@ impl Session {
 }
 
 fn no_copy() -> SqlError {
-    SqlError::new("08P01", "no COPY is in progress")
+    SqlError::new(PROTOCOL_VIOLATION, "no COPY is in progress")
 }

@@ -13,6 +13,7 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
 use meridian_proto::schema::{Column, TableSchema};
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, SYNTAX_ERROR};
 use meridian_proto::workspace::private_namespace;
 use meridian_proto::{CatalogVersion, ColumnId, GroupId, Refusal, SchemaVersion, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
@@ -93,7 +94,7 @@ impl Session {
         let name = Name { schema: Some(table.namespace.clone()), name: table.name.clone() };
         if is_all {
             match self.propose(Command::Batch(commands_of(table, sequences, &catalog)), cancel).await {
-                Err(taken) if taken.sqlstate == "42P07" => self.skip_if(create.if_not_exists, taken)?,
+                Err(taken) if taken.sqlstate == DUPLICATE_TABLE => self.skip_if(create.if_not_exists, taken)?,
                 proposed => drop(proposed?),
             }
             return Ok(Some(name));
@@ -239,7 +240,7 @@ fn columns_of_query(
 pub(super) fn columns_of_plan(plan: &LogicalPlan, names: &[String]) -> Result<Vec<Column>, SqlError> {
     let found = output_columns(plan)?;
     if names.len() > found.len() {
-        return Err(SqlError::new("42601", "too many column names were specified"));
+        return Err(SqlError::new(SYNTAX_ERROR, "too many column names were specified"));
     }
     let column = |(index, found): (usize, OutputColumn)| Column {
         id: ColumnId(0),

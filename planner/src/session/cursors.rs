@@ -10,6 +10,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
 use futures::stream;
+use meridian_proto::sqlstate::{DUPLICATE_CURSOR, INVALID_CURSOR_NAME, NO_ACTIVE_SQL_TRANSACTION};
 use tokio::sync::Mutex;
 use tokio_util::sync::CancellationToken;
 
@@ -87,7 +88,7 @@ impl Cursors {
 }
 
 fn missing(name: &str) -> SqlError {
-    SqlError::new("34000", format!("cursor \"{name}\" does not exist"))
+    SqlError::new(INVALID_CURSOR_NAME, format!("cursor \"{name}\" does not exist"))
 }
 
 impl Session {
@@ -104,10 +105,13 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         let Declare { name, scrolls, holds, query } = declare;
         if !holds && self.transaction.is_none() {
-            return Err(SqlError::new("25P01", "DECLARE CURSOR can only be used in transaction blocks"));
+            return Err(SqlError::new(
+                NO_ACTIVE_SQL_TRANSACTION,
+                "DECLARE CURSOR can only be used in transaction blocks",
+            ));
         }
         if self.cursors.by_name.contains_key(name) {
-            return Err(SqlError::new("42P03", format!("cursor \"{name}\" already exists")));
+            return Err(SqlError::new(DUPLICATE_CURSOR, format!("cursor \"{name}\" already exists")));
         }
         let PlannedQuery { columns, plan, .. } = self.plan_or_fill(query, parameters, cancel).await?;
         let schema = plan.schema();

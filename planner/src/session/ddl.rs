@@ -10,6 +10,9 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::Privileges;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{
+    DUPLICATE_TABLE, INVALID_SCHEMA_NAME, SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN, UNDEFINED_OBJECT,
+};
 use meridian_proto::{Refusal, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -30,7 +33,7 @@ pub(super) fn done(tag: &str) -> Outcome {
 }
 
 pub(super) fn relation_exists(name: &str) -> SqlError {
-    SqlError::new("42P07", format!("relation \"{name}\" already exists"))
+    SqlError::new(DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))
 }
 
 impl StatementCatalog {
@@ -49,8 +52,8 @@ impl StatementCatalog {
             None => self.search_path.iter().find(is_there),
         };
         let namespace = namespace.ok_or_else(|| match &name.schema {
-            Some(schema) => SqlError::new("3F000", format!("schema \"{schema}\" does not exist")),
-            None => SqlError::new("3F000", "no schema has been selected to create in"),
+            Some(schema) => SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")),
+            None => SqlError::new(INVALID_SCHEMA_NAME, "no schema has been selected to create in"),
         })?;
         self.check_schema(namespace, Privileges::CREATE)?;
         Ok(namespace.clone())
@@ -90,7 +93,7 @@ impl Session {
         if !is_allowed {
             return Err(error);
         }
-        let sqlstate = if error.message.ends_with("already exists") { &error.sqlstate } else { "00000" };
+        let sqlstate = if error.message.ends_with("already exists") { &error.sqlstate } else { SUCCESSFUL_COMPLETION };
         self.notice("NOTICE", sqlstate, format!("{}, skipping", error.message));
         Ok(())
     }
@@ -128,7 +131,7 @@ impl Session {
 
     pub(super) fn tell_skipped(&mut self, reply: &Reply) {
         match reply {
-            Reply::Skipped(text) => self.notice("NOTICE", "42P07", text.clone()),
+            Reply::Skipped(text) => self.notice("NOTICE", DUPLICATE_TABLE, text.clone()),
             Reply::Batch(replies) => replies.iter().for_each(|reply| self.tell_skipped(reply)),
             _ => {}
         }
@@ -136,11 +139,11 @@ impl Session {
 }
 
 pub(super) fn no_column(name: &str, table: &str) -> SqlError {
-    SqlError::new("42703", format!("column \"{name}\" of relation \"{table}\" does not exist"))
+    SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" of relation \"{table}\" does not exist"))
 }
 
 pub(super) fn no_constraint(name: &str, table: &str) -> SqlError {
-    SqlError::new("42704", format!("constraint \"{name}\" of relation \"{table}\" does not exist"))
+    SqlError::new(UNDEFINED_OBJECT, format!("constraint \"{name}\" of relation \"{table}\" does not exist"))
 }
 
 pub(super) fn column_mut<'a>(table: &'a mut Table, name: &str) -> Result<&'a mut Column, SqlError> {

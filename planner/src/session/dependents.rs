@@ -10,6 +10,7 @@ use meridian_proto::constraint::Constraint;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DEPENDENT_OBJECTS_STILL_EXIST, INVALID_OBJECT_DEFINITION, SUCCESSFUL_COMPLETION};
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ColumnId, TableId};
 use tokio_util::sync::CancellationToken;
@@ -38,7 +39,9 @@ impl Session {
             if let Some(aggregate) = catalog.aggregate_in(table.id) {
                 let message =
                     format!("cannot drop {what} because continuous aggregate {} requires it", aggregate.object.name);
-                return Err(SqlError::new("2BP01", message).with_hint("Use DROP MATERIALIZED VIEW."));
+                return Err(
+                    SqlError::new(DEPENDENT_OBJECTS_STILL_EXIST, message).with_hint("Use DROP MATERIALIZED VIEW.")
+                );
             }
             for (other, constraint) in referring(&catalog, table.id) {
                 if tables.iter().all(|dropped| dropped.id != other.id) {
@@ -231,11 +234,14 @@ impl Session {
 
     pub(super) fn cascade_to(&mut self, cascade: bool, dropped: &str, dependent: &str) -> Result<(), SqlError> {
         if !cascade {
-            return Err(SqlError::new("2BP01", format!("cannot drop {dropped} because other objects depend on it"))
-                .with_detail(format!("{dependent} depends on {dropped}"))
-                .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
+            return Err(SqlError::new(
+                DEPENDENT_OBJECTS_STILL_EXIST,
+                format!("cannot drop {dropped} because other objects depend on it"),
+            )
+            .with_detail(format!("{dependent} depends on {dropped}"))
+            .with_hint("Use DROP ... CASCADE to drop the dependent objects too."));
         }
-        self.notice("NOTICE", "00000", format!("drop cascades to {dependent}"));
+        self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("drop cascades to {dependent}"));
         Ok(())
     }
 }
@@ -246,7 +252,7 @@ pub(super) fn check_no_cycle(view: &Object, catalog: &StatementCatalog) -> Resul
     while let Some(reader) = readers.pop() {
         if reads(view, &reader.namespace, &reader.name) {
             return Err(SqlError::new(
-                "42P17",
+                INVALID_OBJECT_DEFINITION,
                 format!("infinite recursion detected in rules for relation \"{}\"", view.name),
             ));
         }

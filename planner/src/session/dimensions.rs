@@ -8,6 +8,9 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Dimension, Division, Hypertable, Table, TableKind};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
+use meridian_proto::sqlstate::{
+    DIMENSION_NOT_EXIST, DUPLICATE_DIMENSION, HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -33,14 +36,14 @@ impl Session {
         let table = catalog.target(&call.table)?;
         catalog.check_table_owner(&table)?;
         let Some(hypertable) = table.hypertable() else {
-            return Err(SqlError::new("TS001", format!("table \"{}\" is not a hypertable", table.name)));
+            return Err(SqlError::new(HYPERTABLE_NOT_EXIST, format!("table \"{}\" is not a hypertable", table.name)));
         };
         if let Some(column) = call.added.as_ref().filter(|column| position_of(&table, hypertable, column).is_some()) {
             let message = format!("column \"{column}\" is already a dimension");
             if !call.if_not_exists {
-                return Err(SqlError::new("TS160", message));
+                return Err(SqlError::new(DUPLICATE_DIMENSION, message));
             }
-            self.notice("NOTICE", "TS160", format!("{message}, skipping"));
+            self.notice("NOTICE", DUPLICATE_DIMENSION, format!("{message}, skipping"));
             return answer(call, &table, hypertable, false);
         }
         let dimension = dimension_of(call, &table, hypertable)?;
@@ -53,7 +56,7 @@ impl Session {
                 let (name, slots) = (&table.name, table.space_cells().iter().product::<u32>());
                 let message =
                     format!("hypertable \"{name}\" has rows and keeps its {slots} slots, also for new chunks");
-                self.notice("NOTICE", "00000", message);
+                self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
             }
             (Division::Partitions(_), false) => self.change_slots(&table, &changed.declared, &moment, cancel).await?,
             (Division::Interval(_), false) => self.add_range(&table, dimension.column, cancel).await?,
@@ -92,7 +95,7 @@ impl Session {
             Box::pin(self.dispatch(&statement, &[], cancel)).await?;
         }
         let message = format!("range dimension \"{name}\" is recorded, but only the first one divides chunks");
-        self.notice("NOTICE", "00000", message);
+        self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         Ok(())
     }
 
@@ -163,11 +166,12 @@ fn hashed_column(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Re
         (Some(name), None) => Ok(name),
         (Some(_), Some(_)) => {
             let message = format!("hypertable \"{}\" has multiple space dimensions", table.name);
-            Err(SqlError::new("22023", message).with_hint("An explicit dimension name must be specified."))
+            Err(SqlError::new(INVALID_PARAMETER_VALUE, message)
+                .with_hint("An explicit dimension name must be specified."))
         }
         (None, _) => {
             let message = format!("hypertable \"{}\" does not have a matching dimension", table.name);
-            Err(SqlError::new("TS002", message))
+            Err(SqlError::new(DIMENSION_NOT_EXIST, message))
         }
     }
 }

@@ -10,6 +10,10 @@ use meridian_client::cluster::{CatalogView, Sealed};
 use meridian_proto::catalog::{Hypertable, SpaceDimension, Table, TableKind};
 use meridian_proto::command::{Command, CreateHypertable, DimensionChange, Reply};
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{
+    DATATYPE_MISMATCH, HYPERTABLE_EXISTS, INVALID_PARAMETER_VALUE, OBJECT_IN_USE, SERIALIZATION_FAILURE,
+    SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN,
+};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{CatalogVersion, ChunkId, Epoch, Refusal, SqlType};
@@ -89,9 +93,9 @@ impl Session {
         if let Some(hypertable) = table.hypertable() {
             let message = format!("table \"{}\" is already a hypertable", table.name);
             if !call.if_not_exists {
-                return Err(SqlError::new("TS110", message));
+                return Err(SqlError::new(HYPERTABLE_EXISTS, message));
             }
-            self.notice("NOTICE", "TS110", format!("{message}, skipping"));
+            self.notice("NOTICE", HYPERTABLE_EXISTS, format!("{message}, skipping"));
             return answer(call, &table, hypertable.id, false);
         }
         let command = command_of(call, &table, self.settings().replication_factor())?;
@@ -103,7 +107,7 @@ impl Session {
         let time = table.schema.columns.iter().find(|column| column.name == call.time_column);
         if time.is_some_and(|column| !column.not_null) {
             let message = format!("adding not-null constraint to column \"{}\"", call.time_column);
-            self.notice("NOTICE", "00000", message);
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
         }
         if has_rows || call.migrate_data && !catalog.overlay.created.contains(&table.id) {
             return answer(call, &table, Box::pin(self.migrate(call, &table, cancel)).await?, true);
@@ -174,7 +178,7 @@ impl Session {
                 Sealed::Rows => return Err(not_empty()),
                 Sealed::Undecided => {
                     let message = format!("table \"{}\" has rows of transactions that are not over", table.name);
-                    return Err(SqlError::new("55006", message));
+                    return Err(SqlError::new(OBJECT_IN_USE, message));
                 }
             };
             let proposed = cluster
@@ -200,7 +204,7 @@ impl Session {
             }
         }
         let message = format!("could not serialize access: table \"{}\" is being written to", table.name);
-        Err(SqlError::new("40001", message))
+        Err(SqlError::new(SERIALIZATION_FAILURE, message))
     }
 
     /// Shows the transaction the dimensions that its new table has got in the workspace.
@@ -296,7 +300,7 @@ fn not_empty(table: &str) -> SqlError {
 }
 
 fn command_of(call: &HypertableCall, table: &Table, default_factor: Option<i64>) -> Result<CreateHypertable, SqlError> {
-    let missing = |name: &str| SqlError::new("42703", format!("column \"{name}\" does not exist"));
+    let missing = |name: &str| SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist"));
     let time = table.schema.columns.iter().find(|column| column.name == call.time_column);
     let time = time.ok_or_else(|| missing(&call.time_column))?;
     check_range_type(time)?;
@@ -306,7 +310,7 @@ fn command_of(call: &HypertableCall, table: &Table, default_factor: Option<i64>)
     let replication_factor = match call.replication_factor.or(default_factor) {
         None => None,
         Some(factor) => Some(u16::try_from(factor).ok().filter(|factor| *factor > 0).ok_or_else(|| {
-            SqlError::new("22023", "invalid replication factor")
+            SqlError::new(INVALID_PARAMETER_VALUE, "invalid replication factor")
                 .with_hint("A hypertable's replication factor must be at least 1.")
         })?),
     };
@@ -329,7 +333,7 @@ pub(super) fn check_range_type(column: &Column) -> Result<(), SqlError> {
         return Ok(());
     }
     let message = format!("invalid type for dimension \"{}\"", column.name);
-    Err(SqlError::new("42804", message).with_hint("Use an integer, timestamp, or date type."))
+    Err(SqlError::new(DATATYPE_MISMATCH, message).with_hint("Use an integer, timestamp, or date type."))
 }
 
 /// The chunk interval in units of the time column.
@@ -337,7 +341,7 @@ pub(super) fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64
     let is_integer = matches!(time, SqlType::Int2 | SqlType::Int4 | SqlType::Int8);
     let width = match interval {
         ChunkInterval::Us(_) if is_integer => {
-            return Err(SqlError::new("22023", format!("invalid interval type for {time} dimension"))
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid interval type for {time} dimension"))
                 .with_hint("Use an interval of type integer."));
         }
         ChunkInterval::Us(us) | ChunkInterval::Integer(us) => us,
@@ -348,10 +352,10 @@ pub(super) fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64
         _ => i64::MAX,
     };
     if width < 1 || width > limit {
-        return Err(SqlError::new("22023", format!("invalid interval: must be between 1 and {limit}")));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid interval: must be between 1 and {limit}")));
     }
     if *time == SqlType::Date && width % US_PER_DAY != 0 {
-        return Err(SqlError::new("22023", "invalid interval: must be a multiple of one day"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid interval: must be a multiple of one day"));
     }
     Ok(width)
 }

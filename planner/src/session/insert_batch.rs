@@ -7,6 +7,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::concat_batches;
 use datafusion::scalar::ScalarValue;
+use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED};
 use tokio_util::sync::CancellationToken;
 
 use super::rows::RowMaker;
@@ -20,7 +21,7 @@ use crate::sql::insert_values::Values;
 use crate::sql::statement::{Insert, InsertSource, Statement};
 
 /// Errors that end a wait: a deadlock, `lock_timeout`, a cancel request. Another attempt would wait again.
-const AFTER_WAIT: [&str; 3] = ["40P01", "55P03", "57014"];
+const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANCELED];
 
 impl Session {
     /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.

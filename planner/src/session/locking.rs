@@ -10,6 +10,10 @@ use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::LockWait;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{
+    INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, LOCK_NOT_AVAILABLE,
+    SERIALIZATION_FAILURE,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -93,7 +97,10 @@ impl Session {
                 .map_or(Ok(default), usize::try_from)
                 .map_err(|_| SqlError::new(sqlstate, format!("{what} must not be negative")))
         };
-        Ok((number(0, 0, "2201X", "OFFSET")?, number(1, usize::MAX, "2201W", "LIMIT")?))
+        Ok((
+            number(0, 0, INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET")?,
+            number(1, usize::MAX, INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT")?,
+        ))
     }
 }
 
@@ -101,9 +108,10 @@ impl Candidates {
     async fn lock_all(&self, keeper: &mut Keeper) -> Result<RecordBatch, SqlError> {
         match self.lock(keeper, &self.rows).await? {
             None => Ok(self.rows.clone()),
-            Some(table) => {
-                Err(SqlError::new("55P03", format!("could not obtain lock on row in relation \"{}\"", table.name)))
-            }
+            Some(table) => Err(SqlError::new(
+                LOCK_NOT_AVAILABLE,
+                format!("could not obtain lock on row in relation \"{}\"", table.name),
+            )),
         }
     }
 
@@ -123,7 +131,7 @@ impl Candidates {
             match self.lock(keeper, &self.rows.slice(row, 1)).await {
                 Ok(None) => kept.push(row as u64),
                 Ok(Some(_)) => {}
-                Err(error) if error.sqlstate == "40001" && skips_changed => {}
+                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && skips_changed => {}
                 Err(error) => return Err(error),
             }
         }

@@ -5,6 +5,7 @@ use std::collections::HashSet;
 use arrow::compute::{concat_batches, filter_record_batch};
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::CARDINALITY_VIOLATION;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -67,7 +68,7 @@ impl Session {
             // Equal rows match alike. So a hash in two clauses is a row in both.
             let hashes = hashes_of_rows(&table, &changed.gone)?;
             if search.has_repeated || hashes.iter().any(|hash| affected.contains(hash)) {
-                return Err(SqlError::new("21000", "MERGE command cannot affect row a second time")
+                return Err(SqlError::new(CARDINALITY_VIOLATION, "MERGE command cannot affect row a second time")
                     .with_hint("Ensure that not more than one source row matches any one target row."));
             }
             affected.extend(hashes);

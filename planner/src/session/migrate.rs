@@ -10,6 +10,7 @@ use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::role::{AccessChange, Grant, ObjectClass};
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::SUCCESSFUL_COMPLETION;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -28,7 +29,7 @@ impl Session {
         old: &Table,
         cancel: &CancellationToken,
     ) -> Result<u32, SqlError> {
-        self.notice("NOTICE", "00000", "migrating data to chunks");
+        self.notice("NOTICE", SUCCESSFUL_COMPLETION, "migrating data to chunks");
         // R17: the claim keeps out rows that the copy would miss.
         self.lock_for_drop(&[Arc::new(old.clone())], cancel).await?;
         self.lock_table(old.id, None, cancel).await?;

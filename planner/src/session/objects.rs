@@ -8,6 +8,11 @@ use meridian_proto::command::Command;
 use meridian_proto::constraint::Constraint;
 use meridian_proto::object::{Object, ObjectKind, Sequence, View};
 use meridian_proto::role::{ObjectClass, ObjectName, Privileges};
+use meridian_proto::sqlstate::{
+    DEPENDENT_OBJECTS_STILL_EXIST, DUPLICATE_COLUMN, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, INVALID_SCHEMA_NAME,
+    INVALID_TABLE_DEFINITION, RESERVED_NAME, SYNTAX_ERROR, UNDEFINED_FUNCTION, UNDEFINED_OBJECT, UNDEFINED_PARAMETER,
+    UNDEFINED_TABLE, WRONG_OBJECT_TYPE,
+};
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
@@ -63,7 +68,7 @@ impl Session {
         let mut name = create.name.clone();
         let kind = match &create.kind {
             NewObject::Schema { .. } if name.name.starts_with("pg_") => {
-                return Err(SqlError::new("42939", format!("unacceptable schema name \"{}\"", name.name))
+                return Err(SqlError::new(RESERVED_NAME, format!("unacceptable schema name \"{}\"", name.name))
                     .with_detail("The prefix \"pg_\" is reserved for system schemas."));
             }
             NewObject::Schema { .. } => {
@@ -122,16 +127,16 @@ impl Session {
         let tree = parse_query_text(query)?;
         let (parameters, found) = self.describe_query(&tree, &[]).await?;
         if !parameters.is_empty() {
-            return Err(SqlError::new("42P02", "there is no parameter $1"));
+            return Err(SqlError::new(UNDEFINED_PARAMETER, "there is no parameter $1"));
         }
         if names.len() > found.len() {
-            return Err(SqlError::new("42601", "CREATE VIEW specifies more column names than columns"));
+            return Err(SqlError::new(SYNTAX_ERROR, "CREATE VIEW specifies more column names than columns"));
         }
         let rest = found.iter().skip(names.len()).map(|column| column.name.clone());
         let columns: Vec<String> = names.iter().cloned().chain(rest).collect();
         for (index, name) in columns.iter().enumerate() {
             if columns[..index].contains(name) {
-                return Err(SqlError::new("42701", format!("column \"{name}\" specified more than once")));
+                return Err(SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
             }
         }
         let types = found.into_iter().map(|column| column.sql_type).collect();
@@ -155,9 +160,10 @@ impl Session {
                 continue;
             }
             match catalog.target(name) {
-                Err(error) if error.sqlstate == "42P01" => {
-                    self.skip_if(if_exists, SqlError::new("42P01", format!("table \"{}\" does not exist", name.name)))?
-                }
+                Err(error) if error.sqlstate == UNDEFINED_TABLE => self.skip_if(
+                    if_exists,
+                    SqlError::new(UNDEFINED_TABLE, format!("table \"{}\" does not exist", name.name)),
+                )?,
                 table => tables.push(table?),
             }
         }
@@ -209,7 +215,7 @@ pub(super) fn owned_object(
             catalog.check_owner(object.oid, kind.word(), &object.name).map(|()| Some(object))
         }
         None if kind == Dropped::Schema || catalog.resolve(name).is_none() => Ok(None),
-        _ => Err(SqlError::new("42809", format!("\"{}\" is not a {}", name.name, kind.word()))),
+        _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a {}", name.name, kind.word()))),
     }
 }
 
@@ -226,10 +232,10 @@ pub(super) fn kind_of(object: &Object) -> Dropped {
 
 pub(super) fn no_object(kind: Dropped, name: &Name) -> SqlError {
     let sqlstate = match kind {
-        Dropped::Schema => "3F000",
-        Dropped::Index | Dropped::Type | Dropped::Trigger => "42704",
-        Dropped::Function => "42883",
-        Dropped::View | Dropped::Sequence => "42P01",
+        Dropped::Schema => INVALID_SCHEMA_NAME,
+        Dropped::Index | Dropped::Type | Dropped::Trigger => UNDEFINED_OBJECT,
+        Dropped::Function => UNDEFINED_FUNCTION,
+        Dropped::View | Dropped::Sequence => UNDEFINED_TABLE,
     };
     SqlError::new(sqlstate, format!("{} \"{}\" does not exist", kind.word(), name.name))
 }
@@ -248,12 +254,12 @@ fn check_name(object: &Object, catalog: &StatementCatalog) -> Result<(), SqlErro
     let Object { namespace, name, kind, .. } = object;
     match kind {
         ObjectKind::Schema if name == PUBLIC || catalog.schema(name).is_some() => {
-            Err(SqlError::new("42P06", format!("schema \"{name}\" already exists")))
+            Err(SqlError::new(DUPLICATE_SCHEMA, format!("schema \"{name}\" already exists")))
         }
         ObjectKind::Schema => Ok(()),
         ObjectKind::Enum(_) => catalog
             .check_free(namespace, name)
-            .map_err(|_| SqlError::new("42710", format!("type \"{name}\" already exists"))),
+            .map_err(|_| SqlError::new(DUPLICATE_OBJECT, format!("type \"{name}\" already exists"))),
         _ => catalog.check_free(namespace, name),
     }
 }
@@ -266,14 +272,14 @@ fn check_replaceable(old: &Object, new: &Object) -> Result<(), SqlError> {
         Some((from, to)) => format!("cannot change name of view column \"{from}\" to \"{to}\""),
         None => return Ok(()),
     };
-    Err(SqlError::new("42P16", message))
+    Err(SqlError::new(INVALID_TABLE_DEFINITION, message))
 }
 
 fn check_plain_view(object: &Object) -> Result<(), SqlError> {
     if object.continuous().is_none() {
         return Ok(());
     }
-    Err(SqlError::new("42809", format!("\"{}\" is a continuous aggregate", object.name))
+    Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is a continuous aggregate", object.name))
         .with_hint("Use DROP MATERIALIZED VIEW."))
 }
 
@@ -283,7 +289,7 @@ fn check_plain_index(table: &Table, index: &Constraint) -> Result<(), SqlError> 
     }
     let (name, table) = (&index.name, &table.name);
     Err(SqlError::new(
-        "2BP01",
+        DEPENDENT_OBJECTS_STILL_EXIST,
         format!("cannot drop index {name} because constraint {name} on table {table} requires it"),
     )
     .with_hint(format!("You can drop constraint {name} on table {table} instead.")))

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use arrow::array::{ArrayRef, RecordBatch, StringArray};
+use meridian_proto::sqlstate::NO_ACTIVE_SQL_TRANSACTION;
 
 use super::Session;
 use super::columns::{schema_of, text_column};
@@ -18,7 +19,7 @@ impl Session {
             return self.set_role(name, value, local);
         }
         if local && self.transaction.is_none() {
-            self.notice("WARNING", "25P01", "SET LOCAL can only be used in transaction blocks");
+            self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "SET LOCAL can only be used in transaction blocks");
         }
         let mut settings = self.settings();
         if local && self.transaction.is_none() {

@@ -4,6 +4,7 @@
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, Key};
+use meridian_proto::sqlstate::{CHECK_VIOLATION, FOREIGN_KEY_VIOLATION, NOT_NULL_VIOLATION, UNIQUE_VIOLATION};
 use meridian_proto::{ColumnId, SqlType, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -23,7 +24,7 @@ impl Session {
             return Ok(());
         }
         let message = format!("column \"{column}\" of relation \"{}\" contains null values", table.name);
-        Err(SqlError::new("23502", message).about_column(table, column))
+        Err(SqlError::new(NOT_NULL_VIOLATION, message).about_column(table, column))
     }
 
     pub(super) async fn prove(
@@ -40,7 +41,7 @@ impl Session {
             ConstraintKind::Key(key) => {
                 let parts = if key.parts.is_empty() { &columns } else { &key.parts };
                 let (list, query) = (parts.join(", "), duplicates(&rows, key, parts));
-                let error = SqlError::new("23505", format!("could not create unique index \"{name}\""));
+                let error = SqlError::new(UNIQUE_VIOLATION, format!("could not create unique index \"{name}\""));
                 self.counterexample(table, &query, cancel)
                     .await?
                     .map(|key| error.with_detail(format!("Key ({list})=({key}) is duplicated.")))
@@ -49,7 +50,7 @@ impl Session {
                 let message =
                     format!("check constraint \"{name}\" of relation \"{}\" is violated by some row", table.name);
                 let query = format!("SELECT 1 FROM {rows} WHERE NOT ({condition})");
-                self.counterexample(table, &query, cancel).await?.map(|_| SqlError::new("23514", message))
+                self.counterexample(table, &query, cancel).await?.map(|_| SqlError::new(CHECK_VIOLATION, message))
             }
             ConstraintKind::Foreign(foreign) => {
                 self.hold_referenced(foreign.table, cancel).await?;
@@ -66,7 +67,7 @@ impl Session {
                 let detail = |key| format!("Key ({list})=({key}) is not present in table \"{}\".", other.name);
                 self.counterexample(table, &query, cancel)
                     .await?
-                    .map(|key| SqlError::new("23503", message).with_detail(detail(key)))
+                    .map(|key| SqlError::new(FOREIGN_KEY_VIOLATION, message).with_detail(detail(key)))
             }
         };
         error.map_or(Ok(()), |error| Err(error.about(table, Some(name))))

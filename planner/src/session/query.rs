@@ -10,6 +10,7 @@ use datafusion::sql::sqlparser::ast;
 use futures::{StreamExt, stream};
 use meridian_client::cluster::CatalogView;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{INVALID_TEXT_REPRESENTATION, SERIALIZATION_FAILURE, SYNTAX_ERROR, UNDEFINED_PARAMETER};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 use tracing::debug;
@@ -176,7 +177,7 @@ impl Session {
     ) -> Result<T, SqlError> {
         let catalog = self.describing_catalog(false).await?;
         match analysis(self, &catalog) {
-            Err(error) if error.sqlstate.starts_with("42") || error.sqlstate == "22P02" => {}
+            Err(error) if error.sqlstate.starts_with("42") || error.sqlstate == INVALID_TEXT_REPRESENTATION => {}
             result => return result,
         }
         let catalog = self.describing_catalog(true).await?;
@@ -204,7 +205,7 @@ impl Session {
         let mut rows = self.start_plan(plan, None, cancel).await?.fuse();
         match rows.next().await {
             // A chunk was dropped or a table altered under the query. It can run again until it has returned rows.
-            Some(Err(error)) if error.sqlstate == "40001" => Err(error),
+            Some(Err(error)) if error.sqlstate == SERIALIZATION_FAILURE => Err(error),
             first => {
                 Ok(Outcome::Rows { columns, schema, rows: stream::iter(first).chain(rows).boxed(), tag: "SELECT" })
             }
@@ -407,7 +408,7 @@ impl Session {
         if arguments.len() != types.len() {
             let message = format!("wrong number of parameters for prepared statement \"{name}\"");
             let detail = format!("Expected {} parameters but got {}.", types.len(), arguments.len());
-            return Err(SqlError::new("42601", message).with_detail(detail));
+            return Err(SqlError::new(SYNTAX_ERROR, message).with_detail(detail));
         }
         let stamp = ReadStamp { snapshot: 0.into(), version: 0.into(), own: None, query: 0 };
         let catalog = self.catalog_of(self.gateway.cluster.catalog.current(), stamp);
@@ -440,7 +441,7 @@ pub(super) fn types_of(parameters: &[ScalarValue]) -> Vec<Option<SqlType>> {
 pub(super) fn check_parameters(plan: &LogicalPlan, parameters: &[ScalarValue]) -> Result<(), SqlError> {
     let number = |name: &String| name.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok());
     match plan.get_parameter_names()?.iter().filter_map(number).find(|number| *number > parameters.len()) {
-        Some(number) => Err(SqlError::new("42P02", format!("there is no parameter ${number}"))),
+        Some(number) => Err(SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}"))),
         None => Ok(()),
     }
 }

@@ -12,6 +12,10 @@ use meridian_proto::role::{
     AccessChange, BOOTSTRAP, DATABASE_OID, DefaultGrant, EVERYBODY, Grant, Membership, ObjectClass, ObjectName,
     PUBLIC_SCHEMA_OID, Privileges, Role,
 };
+use meridian_proto::sqlstate::{
+    INSUFFICIENT_PRIVILEGE, INVALID_CATALOG_NAME, INVALID_DATETIME_FORMAT, INVALID_SCHEMA_NAME, OBJECT_IN_USE,
+    PRIVILEGE_NOT_GRANTED, PRIVILEGE_NOT_REVOKED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
+};
 use meridian_proto::{RoleId, SqlType, TimeUs};
 use tokio_util::sync::CancellationToken;
 
@@ -42,7 +46,7 @@ struct Object {
 }
 
 fn refused(what: &str) -> SqlError {
-    SqlError::new("42501", format!("permission denied to {what}"))
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied to {what}"))
 }
 
 impl Session {
@@ -223,7 +227,7 @@ impl Session {
             RoleSpec::Name(name) => role_id(&catalog.view, name),
             RoleSpec::Current => Ok(catalog.actor.role),
             RoleSpec::Session => role_id(&catalog.view, self.settings().text("session_authorization")),
-            RoleSpec::Everybody => Err(SqlError::new("42704", "role \"public\" does not exist")),
+            RoleSpec::Everybody => Err(SqlError::new(UNDEFINED_OBJECT, "role \"public\" does not exist")),
         }
     }
 
@@ -261,7 +265,7 @@ impl Session {
             return Err(refused("create role"));
         }
         if options.is_superuser == Some(true) && !catalog.actor.is_superuser {
-            return Err(SqlError::new("42501", "must be superuser to create superusers"));
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be superuser to create superusers"));
         }
         let groups = self.roles_of(&options.groups, catalog)?;
         check_gives(catalog, &groups)?;
@@ -301,7 +305,7 @@ impl Session {
             let mut role = Role::clone(&role);
             change(&mut role);
             match self.propose(Command::AlterRole(Box::new(role)), cancel).await {
-                Err(error) if error.sqlstate == "40001" && tries < TRIES_MAX => tries += 1,
+                Err(error) if error.sqlstate == SERIALIZATION_FAILURE && tries < TRIES_MAX => tries += 1,
                 result => return result.map(|_| ()),
             }
         }
@@ -347,14 +351,14 @@ impl Session {
         for spec in roles {
             match self.role_of(spec, catalog) {
                 Ok(id) if id == catalog.actor.role => {
-                    return Err(SqlError::new("55006", "current user cannot be dropped"));
+                    return Err(SqlError::new(OBJECT_IN_USE, "current user cannot be dropped"));
                 }
                 Ok(id) => {
                     check_manages(catalog, id, &RoleOptions::default())?;
                     commands.push(Command::DropRole { role: id });
                 }
-                Err(error) if if_exists && error.sqlstate == "42704" => {
-                    self.notice("NOTICE", "00000", format!("{}, skipping", error.message));
+                Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
+                    self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("{}, skipping", error.message));
                 }
                 Err(error) => return Err(error),
             }
@@ -468,7 +472,11 @@ impl Session {
         if held.is_empty() {
             return Err(refused_object(object));
         }
-        let (sqlstate, what) = if is_grant { ("01007", "were granted") } else { ("01006", "could be revoked") };
+        let (sqlstate, what) = if is_grant {
+            (PRIVILEGE_NOT_GRANTED, "were granted")
+        } else {
+            (PRIVILEGE_NOT_REVOKED, "could be revoked")
+        };
         let amount = if granted.is_empty() { "no" } else { "not all" };
         self.notice("WARNING", sqlstate, format!("{amount} privileges {what} for \"{}\"", object.shown));
         Ok(granted)
@@ -515,7 +523,7 @@ impl Session {
     fn read_options(&mut self, options: &RoleOptions, catalog: &StatementCatalog) -> Result<ReadOptions, SqlError> {
         let verifier = match &options.password {
             Some(Some(password)) if password.is_empty() => {
-                self.notice("NOTICE", "00000", "empty string is not a valid password, clearing password");
+                self.notice("NOTICE", SUCCESSFUL_COMPLETION, "empty string is not a valid password, clearing password");
                 Some(None)
             }
             Some(Some(password)) => {
@@ -533,7 +541,7 @@ impl Session {
                 let literal = ast::Expr::Value(ast::Value::SingleQuotedString(text.clone()).into());
                 match constant_of(&planning, &literal, &SqlType::Timestamptz)? {
                     ScalarValue::TimestampMicrosecond(us, _) => Some(us.map(TimeUs)),
-                    other => return Err(SqlError::new("22007", format!("invalid time {other}"))),
+                    other => return Err(SqlError::new(INVALID_DATETIME_FORMAT, format!("invalid time {other}"))),
                 }
             }
         };
@@ -611,7 +619,11 @@ fn check_gives(catalog: &StatementCatalog, groups: &[RoleId]) -> Result<(), SqlE
         let is_above = role(*group).is_some_and(|group| group.is_superuser);
         catalog.actor.is_superuser || is_admin || (catalog.actor.creates_roles && !is_above)
     };
-    if groups.iter().all(may) { Ok(()) } else { Err(SqlError::new("42501", "must have admin option on the role")) }
+    if groups.iter().all(may) {
+        Ok(())
+    } else {
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must have admin option on the role"))
+    }
 }
 
 /// CREATEROLE manages all roles but superusers.
@@ -621,7 +633,7 @@ fn check_manages(catalog: &StatementCatalog, role: RoleId, options: &RoleOptions
     }
     let is_above = catalog.view.roles().any(|other| other.id == role && other.is_superuser);
     if !catalog.actor.creates_roles || is_above || options.is_superuser.is_some() {
-        return Err(SqlError::new("42501", "permission denied"));
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied"));
     }
     Ok(())
 }
@@ -634,7 +646,7 @@ fn refused_object(object: &Object) -> SqlError {
         ObjectClass::Database => "database",
         ObjectClass::Routine => "function",
     };
-    SqlError::new("42501", format!("permission denied for {kind} {}", object.shown))
+    SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for {kind} {}", object.shown))
 }
 
 /// The command that gives an object to another role. A role can only give away what it owns, to a role that it is a
@@ -644,7 +656,7 @@ fn own(object: &Object, owner: RoleId, catalog: &StatementCatalog) -> Result<Com
         catalog.check_owner(object.oid, "relation", &object.shown)?;
     }
     if !catalog.actor.is_member(owner) {
-        return Err(SqlError::new("42501", "must be member of the new owner"));
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be member of the new owner"));
     }
     Ok(Command::ChangeAccess { object: object.name.clone(), change: AccessChange::Own(owner) })
 }
@@ -664,10 +676,12 @@ fn find_object(target: &Target, catalog: &StatementCatalog) -> Result<Object, Sq
             oid: DATABASE_OID,
             shown: name.clone(),
         }),
-        Target::Database(name) => Err(SqlError::new("3D000", format!("database \"{name}\" does not exist"))),
+        Target::Database(name) => {
+            Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist")))
+        }
         Target::Schema(name) => {
             let found = all_objects(catalog).into_iter().find(|object| object.name == ObjectName::Schema(name.clone()));
-            found.ok_or_else(|| SqlError::new("3F000", format!("schema \"{name}\" does not exist")))
+            found.ok_or_else(|| SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist")))
         }
         Target::Relation(_, name) => {
             let relation = |namespace: &String, name: &String, class, oid| Object {

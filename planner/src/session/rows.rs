@@ -24,6 +24,10 @@ use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{
+    CHECK_VIOLATION, DATATYPE_MISMATCH, DUPLICATE_COLUMN, GENERATED_ALWAYS, INVALID_OBJECT_DEFINITION,
+    NOT_NULL_VIOLATION, UNDEFINED_COLUMN,
+};
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
 use super::checks::Check;
@@ -70,10 +74,10 @@ pub(super) fn positions(table: &Table, columns: &[String]) -> Result<Vec<usize>,
     for name in columns {
         let position = table.schema.position(name).ok_or_else(|| {
             let message = format!("column \"{name}\" of relation \"{}\" does not exist", table.name);
-            SqlError::new("42703", message)
+            SqlError::new(UNDEFINED_COLUMN, message)
         })?;
         if positions.contains(&position) {
-            return Err(SqlError::new("42701", format!("column \"{name}\" specified more than once")));
+            return Err(SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once")));
         }
         positions.push(position);
     }
@@ -85,9 +89,8 @@ pub(super) fn check_updatable(table: &Table, values: &[(String, ast::Expr)]) -> 
     for (name, value) in values {
         let column = &table.schema.columns[positions(table, std::slice::from_ref(name))?[0]];
         if let Some(detail) = why_generated(table, column, false).filter(|_| !is_default(value)) {
-            return Err(
-                SqlError::new("428C9", format!("column \"{name}\" can only be updated to DEFAULT")).with_detail(detail)
-            );
+            return Err(SqlError::new(GENERATED_ALWAYS, format!("column \"{name}\" can only be updated to DEFAULT"))
+                .with_detail(detail));
         }
     }
     Ok(())
@@ -204,7 +207,9 @@ impl RowMaker {
                     self.table.name, check.name
                 );
                 let detail = self.failing(whole.columns(), row);
-                return Err(SqlError::new("23514", message).with_detail(detail).about(&self.table, Some(&check.name)));
+                return Err(SqlError::new(CHECK_VIOLATION, message)
+                    .with_detail(detail)
+                    .about(&self.table, Some(&check.name)));
             }
         }
         Ok(whole)
@@ -249,7 +254,9 @@ impl RowMaker {
                 column.name, self.table.name
             );
             let detail = self.failing(arrays, row);
-            return Err(SqlError::new("23502", message).with_detail(detail).about_column(&self.table, &column.name));
+            return Err(SqlError::new(NOT_NULL_VIOLATION, message)
+                .with_detail(detail)
+                .about_column(&self.table, &column.name));
         }
         Ok(())
     }
@@ -307,7 +314,7 @@ fn stored(
     };
     if let Some(name) = columns_in(&expr).iter().find(|name| is_generated(name)) {
         let message = format!("cannot use generated column \"{name}\" in column generation expression");
-        return Err(SqlError::new("42P17", message));
+        return Err(SqlError::new(INVALID_OBJECT_DEFINITION, message));
     }
     let (columns, _) = loose_columns(table)?;
     let value = planning.value(&expr, &columns, |expr| {
@@ -323,7 +330,7 @@ pub(super) fn check_immutable(expr: &Expr, message: &str) -> Result<(), SqlError
         let Expr::ScalarFunction(call) = part else { return Ok(false) };
         Ok(call.func.signature().volatility == Volatility::Volatile || session::is_known(call.name()))
     };
-    if expr.exists(changes)? { Err(SqlError::new("42P17", message)) } else { Ok(()) }
+    if expr.exists(changes)? { Err(SqlError::new(INVALID_OBJECT_DEFINITION, message)) } else { Ok(()) }
 }
 
 /// The compiled DEFAULT of a column.
@@ -446,8 +453,11 @@ fn base_name(sql_type: &SqlType) -> String {
 
 fn mismatch(column: &str, wanted: &SqlType, given: &str) -> SqlError {
     let wanted = base_name(wanted);
-    SqlError::new("42804", format!("column \"{column}\" is of type {wanted} but expression is of type {given}"))
-        .with_hint("You will need to rewrite or cast the expression.")
+    SqlError::new(
+        DATATYPE_MISMATCH,
+        format!("column \"{column}\" is of type {wanted} but expression is of type {given}"),
+    )
+    .with_hint("You will need to rewrite or cast the expression.")
 }
 
 #[cfg(test)]

@@ -1,6 +1,7 @@
 //! Savepoints. The session restores its own part of a transaction, which are tables and settings. Data nodes discard
 //! the rows that they received since the savepoint.
 
+use meridian_proto::sqlstate::{INVALID_SAVEPOINT_SPECIFICATION, NO_ACTIVE_SQL_TRANSACTION};
 use meridian_proto::{CommandId, Refusal};
 
 use super::Session;
@@ -34,7 +35,7 @@ pub(super) struct Mark {
 }
 
 fn outside(what: &str) -> SqlError {
-    SqlError::new("25P01", format!("{what} can only be used in transaction blocks"))
+    SqlError::new(NO_ACTIVE_SQL_TRANSACTION, format!("{what} can only be used in transaction blocks"))
 }
 
 impl Session {
@@ -124,6 +125,8 @@ impl Open {
     /// The index of the newest savepoint with this name.
     fn savepoint(&self, name: &str) -> Result<usize, SqlError> {
         let place = self.savepoints.iter().rposition(|savepoint| savepoint.name == name);
-        place.ok_or_else(|| SqlError::new("3B001", format!("savepoint \"{name}\" does not exist")))
+        place.ok_or_else(|| {
+            SqlError::new(INVALID_SAVEPOINT_SPECIFICATION, format!("savepoint \"{name}\" does not exist"))
+        })
     }
 }

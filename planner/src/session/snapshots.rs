@@ -1,6 +1,7 @@
 //! Snapshots that transactions share, as the connections of `pg_dump --jobs` do. An identifier holds the timestamp and
 //! the catalog version. It is valid on every access node while the transaction that exported it is open.
 
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, INVALID_PARAMETER_VALUE};
 use meridian_proto::{CatalogVersion, Ts};
 
 use super::Session;
@@ -19,13 +20,16 @@ impl Session {
 
     pub(super) async fn import_snapshot(&mut self, id: &str) -> Result<Outcome, SqlError> {
         if self.transaction.as_ref().is_some_and(|open| open.command > 0 || open.snapshot.is_some()) {
-            return Err(SqlError::new("25001", "SET TRANSACTION SNAPSHOT must be called before any query"));
+            return Err(SqlError::new(
+                ACTIVE_SQL_TRANSACTION,
+                "SET TRANSACTION SNAPSHOT must be called before any query",
+            ));
         }
         if !self.keeps_snapshot() {
             let message = "a snapshot-importing transaction must have isolation level REPEATABLE READ";
             return Err(SqlError::unsupported(message));
         }
-        let invalid = || SqlError::new("22023", format!("invalid snapshot identifier: \"{id}\""));
+        let invalid = || SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid snapshot identifier: \"{id}\""));
         // A made-up timestamp would show deleted rows.
         let sessions = self.gateway.activity.peers.as_ref().ok_or_else(invalid)?.sessions().await?;
         let is_exported = sessions.iter().any(|session| session.exported_snapshot.as_deref() == Some(id));

@@ -2,6 +2,7 @@
 
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, DUPLICATE_OBJECT, SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -124,14 +125,14 @@ impl Session {
 
     async fn vacuum(&mut self, tag: &str, queries: &[String]) -> Result<Outcome, SqlError> {
         if tag == "VACUUM" && self.transaction.as_ref().is_some_and(|open| !open.implicit) {
-            return Err(SqlError::new("25001", "VACUUM cannot run inside a transaction block"));
+            return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "VACUUM cannot run inside a transaction block"));
         }
         for query in queries {
             self.describe_query(&*parse_query_text(query)?, &[]).await?;
         }
         self.notice(
             "NOTICE",
-            "00000",
+            SUCCESSFUL_COMPLETION,
             format!("{tag} has nothing to do: data nodes maintain their tables by themselves"),
         );
         Ok(Outcome::Done { tag: tag.to_owned() })
@@ -142,13 +143,13 @@ impl Session {
         if ![EXTENSION, "timescaledb_toolkit", "plpgsql"].contains(&name) {
             return Err(SqlError::unsupported(format!("extension \"{name}\" is not available")));
         }
-        self.notice("NOTICE", "42710", format!("extension \"{name}\" already exists, skipping"));
+        self.notice("NOTICE", DUPLICATE_OBJECT, format!("extension \"{name}\" already exists, skipping"));
         Ok(Outcome::Done { tag: "CREATE EXTENSION".to_owned() })
     }
 
     fn discard_all(&mut self) -> Result<Outcome, SqlError> {
         if self.transaction.as_ref().is_some_and(|open| !open.implicit) {
-            return Err(SqlError::new("25001", "DISCARD ALL cannot run inside a transaction block"));
+            return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "DISCARD ALL cannot run inside a transaction block"));
         }
         self.temporary = None;
         self.prepared.clear();
@@ -238,7 +239,7 @@ impl ComputedCall {
         }
         let find = |name: &String| {
             let found = all.iter().cloned().enumerate().find(|(_, column)| column.name == *name);
-            found.ok_or_else(|| SqlError::new("42703", format!("column \"{name}\" does not exist")))
+            found.ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
         };
         self.selected.iter().map(find).collect()
     }

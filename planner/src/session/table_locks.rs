@@ -9,6 +9,10 @@ use meridian_proto::command::Command;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::sqlstate::{
+    CANNOT_CONNECT_NOW, INSUFFICIENT_PRIVILEGE, INVALID_SCHEMA_NAME, LOCK_NOT_AVAILABLE, NO_ACTIVE_SQL_TRANSACTION,
+    WRONG_OBJECT_TYPE,
+};
 use meridian_proto::table_lock::{LockMode, TableLock};
 use meridian_proto::workspace::{WorkspaceStep, workspace_of};
 use meridian_proto::{Refusal, TableId};
@@ -122,7 +126,7 @@ impl Session {
         let catalog = self.current_catalog();
         for id in Box::pin(self.lock_unchanged(tables, LockMode::AccessExclusive, &catalog, cancel)).await? {
             match Box::pin(self.fence(id, cancel)).await {
-                Err(error) if error.sqlstate == "57P03" && self.open_mut()?.claimed.contains(&id) => {}
+                Err(error) if error.sqlstate == CANNOT_CONNECT_NOW && self.open_mut()?.claimed.contains(&id) => {}
                 fenced => fenced?,
             }
         }
@@ -250,7 +254,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         if self.is_alone() {
-            return Err(SqlError::new("25P01", "LOCK TABLE can only be used in transaction blocks"));
+            return Err(SqlError::new(NO_ACTIVE_SQL_TRANSACTION, "LOCK TABLE can only be used in transaction blocks"));
         }
         for name in &lock.names {
             let (mark, mut locked) = (next_number(), None);
@@ -292,7 +296,9 @@ impl Session {
         match turn {
             Turn::Granted => Ok(()),
             Turn::Unconfirmed => Box::pin(self.fence(table, cancel)).await,
-            Turn::Busy => Err(SqlError::new("55P03", format!("could not obtain lock on relation \"{}\"", name.name))),
+            Turn::Busy => {
+                Err(SqlError::new(LOCK_NOT_AVAILABLE, format!("could not obtain lock on relation \"{}\"", name.name)))
+            }
         }
     }
 }
@@ -374,13 +380,13 @@ fn add_lockable(
     }
     let object = catalog.object(name).ok_or_else(|| missing(catalog, name))?;
     let ObjectKind::View(view) = &object.kind else {
-        return Err(SqlError::new("42809", format!("cannot lock relation \"{}\"", name.name)));
+        return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("cannot lock relation \"{}\"", name.name)));
     };
     catalog.check_schema(&object.namespace, Privileges::USAGE)?;
     let (held, _) = catalog.actor.privileges(&catalog.view.access(object.oid), ObjectClass::Relation);
     let is_own = catalog.actor.is_superuser || catalog.is_new_object(object.oid);
     if !is_own && !privileges_for(mode).iter().any(|one| held.has(*one)) {
-        return Err(SqlError::new("42501", format!("permission denied for view {}", object.name)));
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for view {}", object.name)));
     }
     let of_owner = catalog.of_view(Some(&object.namespace), &object.name);
     let inner = StatementCatalog { search_path: vec![PUBLIC.to_owned()], is_in_view: true, ..of_owner };
@@ -399,7 +405,7 @@ fn missing(catalog: &StatementCatalog, name: &Name) -> SqlError {
     let is_there =
         |schema: &&String| [PUBLIC, INTERNAL, TEMPORARY].contains(&schema.as_str()) || catalog.schema(schema).is_some();
     match name.schema.as_ref().filter(|schema| !is_there(schema) && *schema != "pg_catalog") {
-        Some(schema) => SqlError::new("3F000", format!("schema \"{schema}\" does not exist")),
+        Some(schema) => SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")),
         None => name.not_found(),
     }
 }

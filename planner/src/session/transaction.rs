@@ -7,6 +7,10 @@ use meridian_client::cluster::transaction::StatementStamp;
 use meridian_client::cluster::{CatalogView, LockWait, OwnWorkspace, Transaction};
 use meridian_proto::command::Command;
 use meridian_proto::object::ObjectKind;
+use meridian_proto::sqlstate::{
+    ACTIVE_SQL_TRANSACTION, IN_FAILED_SQL_TRANSACTION, INTERNAL_ERROR, NO_ACTIVE_SQL_TRANSACTION,
+    READ_ONLY_SQL_TRANSACTION,
+};
 use meridian_proto::{CatalogVersion, CommandId, Refusal, TableId, Ts};
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -149,7 +153,10 @@ impl Session {
         if ends || self.transaction_status() != TransactionStatus::Failed {
             return Ok(());
         }
-        Err(SqlError::new("25P02", "current transaction is aborted, commands ignored until end of transaction block"))
+        Err(SqlError::new(
+            IN_FAILED_SQL_TRANSACTION,
+            "current transaction is aborted, commands ignored until end of transaction block",
+        ))
     }
 
     pub(super) fn open(&mut self, implicit: bool) {
@@ -169,7 +176,7 @@ impl Session {
         match &mut self.transaction {
             // Earlier statements of the same message become part of the transaction.
             Some(open) if open.implicit => open.implicit = false,
-            Some(_) => self.notice("WARNING", "25001", "there is already a transaction in progress"),
+            Some(_) => self.notice("WARNING", ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress"),
             None => self.open(false),
         }
         self.set_modes(modes, false)?;
@@ -184,14 +191,17 @@ impl Session {
             check_isolation(isolation)?;
             if began && !session && self.isolation() != isolation {
                 let message = "SET TRANSACTION ISOLATION LEVEL must be called before any query";
-                return Err(SqlError::new("25001", message));
+                return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, message));
             }
             let name = if session { "default_transaction_isolation" } else { "transaction_isolation" };
             self.settings().set(name, isolation.name(), !session)?;
         }
         if let Some(read_only) = modes.read_only {
             if began && !session && !read_only && self.is_read_only() {
-                return Err(SqlError::new("25001", "transaction read-write mode must be set before any query"));
+                return Err(SqlError::new(
+                    ACTIVE_SQL_TRANSACTION,
+                    "transaction read-write mode must be set before any query",
+                ));
             }
             let name = if session { "default_transaction_read_only" } else { "transaction_read_only" };
             self.settings().set(name, if read_only { "on" } else { "off" }, !session)?;
@@ -215,7 +225,10 @@ impl Session {
 
     pub(super) fn check_may_write(&self, what: &str) -> Result<(), SqlError> {
         if self.is_read_only() {
-            return Err(SqlError::new("25006", format!("cannot execute {what} in a read-only transaction")));
+            return Err(SqlError::new(
+                READ_ONLY_SQL_TRANSACTION,
+                format!("cannot execute {what} in a read-only transaction"),
+            ));
         }
         Ok(())
     }
@@ -224,14 +237,17 @@ impl Session {
         let Some(open) = &self.transaction else {
             if chain {
                 let what = if commits { "COMMIT" } else { "ROLLBACK" };
-                return Err(SqlError::new("25P01", format!("{what} AND CHAIN can only be used in transaction blocks")));
+                return Err(SqlError::new(
+                    NO_ACTIVE_SQL_TRANSACTION,
+                    format!("{what} AND CHAIN can only be used in transaction blocks"),
+                ));
             }
-            self.notice("WARNING", "25P01", "there is no transaction in progress");
+            self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
             return Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() });
         };
         let (failed, implicit) = (open.failed, open.implicit);
         if implicit {
-            self.notice("WARNING", "25P01", "there is no transaction in progress");
+            self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
         }
         let commits = commits && !failed;
         let modes =
@@ -358,7 +374,7 @@ impl Session {
 
     /// The open transaction of a statement that always runs in one.
     pub(super) fn open_mut(&mut self) -> Result<&mut Open, SqlError> {
-        self.transaction.as_mut().ok_or_else(|| SqlError::new("XX000", "the statement needs a transaction"))
+        self.transaction.as_mut().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the statement needs a transaction"))
     }
 
     pub(super) fn is_alone(&self) -> bool {

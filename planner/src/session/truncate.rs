@@ -5,6 +5,7 @@ use std::sync::Arc;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{ObjectKind, Sequence};
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{SUCCESSFUL_COMPLETION, WRONG_OBJECT_TYPE};
 use meridian_proto::table_lock::LockMode;
 use tokio_util::sync::CancellationToken;
 
@@ -43,7 +44,7 @@ impl Session {
         for table in only.iter().filter_map(|name| catalog.resolve(name)).collect::<Vec<_>>() {
             let moment = self.moment(cancel).await?;
             if table.hypertable().is_some() && self.has_rows(&table, &moment, cancel).await? {
-                return Err(SqlError::new("42809", "cannot truncate only a hypertable")
+                return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot truncate only a hypertable")
                     .with_hint("Leave out ONLY to empty its chunks."));
             }
         }
@@ -100,7 +101,7 @@ impl Session {
                         other.name
                     )));
                 }
-                self.notice("NOTICE", "00000", format!("truncate cascades to table \"{}\"", other.name));
+                self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("truncate cascades to table \"{}\"", other.name));
                 tables.extend(catalog.table(other.id));
             }
         }

@@ -13,6 +13,7 @@ use datafusion::sql::sqlparser::ast;
 use meridian_pgtypes::{ColumnBuilder, Format};
 use meridian_proto::SqlType;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR, UNDEFINED_PARAMETER};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -105,7 +106,7 @@ impl Session {
         let tasks = self.gateway.tasks_for(texts_of(plan.as_ref()));
         let batches = cancellable(cancel, collect(plan, tasks)).await?;
         let row = batches.into_iter().find(|batch| batch.num_rows() == 1);
-        row.ok_or_else(|| SqlError::new("XX000", "an expression gave no row"))
+        row.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "an expression gave no row"))
     }
 }
 
@@ -174,7 +175,7 @@ fn parameter_for(
     format: &Format,
 ) -> Result<ScalarValue, SqlError> {
     let value = parameters.get(number - 1);
-    let value = value.ok_or_else(|| SqlError::new("42P02", format!("there is no parameter ${number}")))?;
+    let value = value.ok_or_else(|| SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter ${number}")))?;
     // Drivers declare the smallest type that holds an integer.
     Ok(match (value, &column.sql_type) {
         (ScalarValue::Int16(value), SqlType::Int4) => ScalarValue::Int32(value.map(Into::into)),
@@ -184,7 +185,7 @@ fn parameter_for(
         (value, wanted) if value.data_type() == wanted.arrow() => value.clone(),
         (value, wanted) => cast_value(value, wanted, format).map_err(|_| {
             SqlError::new(
-                "42804",
+                DATATYPE_MISMATCH,
                 format!("column \"{}\" is of type {wanted} but parameter ${number} is not of that type", column.name),
             )
         })?,

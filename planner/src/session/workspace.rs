@@ -9,6 +9,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::object::{Object, ObjectKind};
 use meridian_proto::schema::{Column, HIDDEN_PREFIX, TableSchema};
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 use meridian_proto::workspace::{Claim, WorkspaceStep};
 use meridian_proto::{ChunkId, ColumnId, Refusal, SchemaVersion, TableId, Ts};
 use tokio_util::sync::CancellationToken;
@@ -95,7 +96,7 @@ impl Session {
     pub(super) async fn allocate_oids(&mut self, count: usize) -> Result<u32, SqlError> {
         match self.propose_private(Command::AllocateOids { count: count as u32 }).await? {
             (Reply::Oid(first), _) => Ok(first),
-            _ => Err(SqlError::new("XX000", "the catalog gave no OID")),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no OID")),
         }
     }
 

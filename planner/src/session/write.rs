@@ -14,6 +14,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{GENERATED_ALWAYS, SYNTAX_ERROR};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
@@ -203,17 +204,17 @@ fn given(
 ) -> Result<Vec<usize>, SqlError> {
     let mut given = positions(table, &insert.columns)?;
     if width > given.len() {
-        return Err(SqlError::new("42601", "INSERT has more expressions than target columns"));
+        return Err(SqlError::new(SYNTAX_ERROR, "INSERT has more expressions than target columns"));
     }
     if width < insert.columns.len() {
-        return Err(SqlError::new("42601", "INSERT has more target columns than expressions"));
+        return Err(SqlError::new(SYNTAX_ERROR, "INSERT has more target columns than expressions"));
     }
     given.truncate(width);
     for (index, position) in given.iter().enumerate() {
         let column = &table.schema.columns[*position];
         if let Some(detail) = why_generated(table, column, insert.overrides).filter(|_| !is_default(index)) {
             let message = format!("cannot insert a non-DEFAULT value into column \"{}\"", column.name);
-            return Err(SqlError::new("428C9", message).with_detail(detail));
+            return Err(SqlError::new(GENERATED_ALWAYS, message).with_detail(detail));
         }
     }
     Ok(given)

@@ -4,6 +4,7 @@
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::compression::{CompressionChange, OrderByName};
+use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use super::statement::{AlterTable, CompressionOptions, Name, Statement};
 use super::syntax::parse_sql;
@@ -101,7 +102,10 @@ pub(super) fn compression_options(definitions: Vec<Definition>, resets: bool) ->
     let ours = |definition: &Definition| matches!(definition.namespace.as_deref(), Some(NAMESPACE | "tsdb"));
     let other = definitions.iter().find(|definition| !ours(definition));
     if let Some(Definition { namespace: Some(namespace), .. }) = other {
-        return Err(SqlError::new("22023", format!("unrecognized parameter namespace \"{namespace}\"")));
+        return Err(SqlError::new(
+            INVALID_PARAMETER_VALUE,
+            format!("unrecognized parameter namespace \"{namespace}\""),
+        ));
     }
     match (definitions.iter().any(ours), other) {
         (false, _) => return Err(SqlError::unsupported("storage parameters of tables are not supported")),
@@ -116,7 +120,8 @@ pub(super) fn compression_options(definitions: Vec<Definition>, resets: bool) ->
     let mut compress = None;
     let mut options = CompressionOptions::default();
     for Definition { name, value, .. } in definitions {
-        let needed = || SqlError::new("22023", format!("parameter \"{NAMESPACE}.{name}\" must have a value"));
+        let needed =
+            || SqlError::new(INVALID_PARAMETER_VALUE, format!("parameter \"{NAMESPACE}.{name}\" must have a value"));
         let is_new = match name.as_str() {
             "compress" | "columnstore" | "enable_columnstore" => {
                 compress.replace(boolean(&name, value.as_deref().unwrap_or("true"))?).is_none()
@@ -129,15 +134,20 @@ pub(super) fn compression_options(definitions: Vec<Definition>, resets: bool) ->
                     .with_detail("Chunks are not merged while they are compressed.")
                     .with_hint("Choose a longer chunk_time_interval."));
             }
-            _ => return Err(SqlError::new("22023", format!("unrecognized parameter \"{NAMESPACE}.{name}\""))),
+            _ => {
+                return Err(SqlError::new(
+                    INVALID_PARAMETER_VALUE,
+                    format!("unrecognized parameter \"{NAMESPACE}.{name}\""),
+                ));
+            }
         };
         if !is_new {
-            return Err(SqlError::new("42725", format!("duplicate parameter \"{NAMESPACE}.{name}\"")));
+            return Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("duplicate parameter \"{NAMESPACE}.{name}\"")));
         }
     }
     options.compress = compress.ok_or_else(|| {
         let message = "the option timescaledb.compress must be set to true to enable compression";
-        SqlError::new("22023", message)
+        SqlError::new(INVALID_PARAMETER_VALUE, message)
     })?;
     Ok(options)
 }
@@ -152,7 +162,7 @@ pub(super) fn boolean(name: &str, text: &str) -> Result<bool, SqlError> {
     if begins(&["false", "no", "0"]) || folded == "of" || folded == "off" {
         return Ok(false);
     }
-    Err(SqlError::new("22023", format!("invalid value for {NAMESPACE}.{name} '{text}'"))
+    Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid value for {NAMESPACE}.{name} '{text}'"))
         .with_hint(format!("{NAMESPACE}.{name} must be a valid bool")))
 }
 
@@ -175,7 +185,7 @@ impl CompressionOptions {
 
 fn segment_columns(text: &str) -> Result<Vec<String>, SqlError> {
     column_list(text, segment_column).ok_or_else(|| {
-        SqlError::new("42601", format!("unable to parse segmenting option \"{text}\""))
+        SqlError::new(SYNTAX_ERROR, format!("unable to parse segmenting option \"{text}\""))
             .with_hint("The option timescaledb.compress_segmentby must be a set of columns separated by commas.")
     })
 }
@@ -186,7 +196,7 @@ fn segment_column(cursor: &mut Cursor) -> Result<String, SqlError> {
 
 fn order_columns(text: &str) -> Result<Vec<OrderByName>, SqlError> {
     column_list(text, order_column).ok_or_else(|| {
-        SqlError::new("42601", format!("unable to parse ordering option \"{text}\"")).with_hint(
+        SqlError::new(SYNTAX_ERROR, format!("unable to parse ordering option \"{text}\"")).with_hint(
             "The timescaledb.compress_orderby option must be a set of column names with sort options, separated by \
              commas. It is the same format as an ORDER BY clause.",
         )

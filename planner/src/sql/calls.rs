@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::ast::{
     SelectItem, SetExpr, TableAlias, TableAliasColumnDef, Value, ValueWithSpan,
 };
 use datafusion::sql::sqlparser::tokenizer::Span;
+use meridian_proto::sqlstate::{SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
 
 use super::change::numbered_items;
 use super::hypertable::{argument_expr, argument_name};
@@ -312,7 +313,7 @@ impl Callable {
                 Some(name) => self.parameters.iter().position(|(known, _)| known == name),
                 None if named => {
                     let message = "positional argument cannot follow named argument";
-                    return Err(SqlError::new("42601", message));
+                    return Err(SqlError::new(SYNTAX_ERROR, message));
                 }
                 None => Some(index),
             };
@@ -323,7 +324,7 @@ impl Callable {
             };
             if slot.replace(expr.clone()).is_some() {
                 let name = name.unwrap_or_default();
-                return Err(SqlError::new("42601", format!("argument name \"{name}\" used more than once")));
+                return Err(SqlError::new(SYNTAX_ERROR, format!("argument name \"{name}\" used more than once")));
             }
         }
         let filled = values.into_iter().zip(self.parameters).filter_map(|(value, (_, otherwise))| {
@@ -367,7 +368,7 @@ fn typed_flag(value: Expr) -> Expr {
 
 /// Error 42883 in PostgreSQL's words.
 pub(crate) fn no_such_function(name: &str, types: &str) -> SqlError {
-    SqlError::new("42883", format!("function {name}({types}) does not exist"))
+    SqlError::new(UNDEFINED_FUNCTION, format!("function {name}({types}) does not exist"))
         .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
 }
 
@@ -429,11 +430,11 @@ fn checked_call(query: &ast::Query, function: &Function) -> Result<ast::Query, S
     let callable = match Callable::find(&name) {
         Some(callable) if callable.shape == Shape::Procedure => callable,
         Some(_) => {
-            return Err(SqlError::new("42809", format!("{name}({types}) is not a procedure"))
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name}({types}) is not a procedure"))
                 .with_hint("To call a function, use SELECT."));
         }
         None => {
-            let error = SqlError::new("42883", format!("procedure {name}({types}) does not exist"));
+            let error = SqlError::new(UNDEFINED_FUNCTION, format!("procedure {name}({types}) does not exist"));
             return Err(error.with_hint(
                 "No procedure matches the given name and argument types. You might need to add explicit type casts.",
             ));

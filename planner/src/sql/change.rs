@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::{SYNTAX_ERROR, UNDEFINED_COLUMN};
 
 use super::ddl::{identifier, object_name};
 use super::returning::Returning;
@@ -188,7 +189,7 @@ fn only_table(from: &[ast::TableWithJoins], is_postgresql: bool) -> Result<Targe
 }
 
 fn no_table() -> SqlError {
-    SqlError::new("42601", "syntax error: one table is changed, without ORDER BY and LIMIT")
+    SqlError::new(SYNTAX_ERROR, "syntax error: one table is changed, without ORDER BY and LIMIT")
 }
 
 /// Reads TRUNCATE. Each table is emptied as by DELETE.
@@ -212,7 +213,7 @@ pub(super) fn assignments(all: Vec<ast::Assignment>) -> Result<Vec<(String, ast:
     all.into_iter().try_for_each(|assignment| assign(assignment, &mut values))?;
     let mut seen = HashSet::new();
     if let Some((column, _)) = values.iter().find(|(column, _)| !seen.insert(column)) {
-        return Err(SqlError::new("42601", format!("multiple assignments to same column \"{column}\"")));
+        return Err(SqlError::new(SYNTAX_ERROR, format!("multiple assignments to same column \"{column}\"")));
     }
     Ok(values)
 }
@@ -234,7 +235,7 @@ fn assign(assignment: ast::Assignment, values: &mut Vec<(String, ast::Expr)>) ->
     let column = |name: &ast::ObjectName| match object_name(name)? {
         Name { schema: None, name } => Ok(name),
         Name { schema: Some(column), .. } => {
-            Err(SqlError::new("42703", format!("cannot assign to a field of column \"{column}\"")))
+            Err(SqlError::new(UNDEFINED_COLUMN, format!("cannot assign to a field of column \"{column}\"")))
         }
     };
     match assignment.target {
@@ -243,7 +244,7 @@ fn assign(assignment: ast::Assignment, values: &mut Vec<(String, ast::Expr)>) ->
             let given = match as_tuple(assignment.value) {
                 ast::Expr::Tuple(given) if given.len() == names.len() => given,
                 ast::Expr::Tuple(_) => {
-                    return Err(SqlError::new("42601", "number of columns does not match number of values"));
+                    return Err(SqlError::new(SYNTAX_ERROR, "number of columns does not match number of values"));
                 }
                 ast::Expr::Subquery(query) => columns_of_subquery(&query, names.len())?,
                 _ => {
@@ -293,7 +294,7 @@ pub(super) fn on_conflict(
         ast::OnConflictAction::DoNothing => None,
         ast::OnConflictAction::DoUpdate(_) if target == ConflictTarget::Any => {
             let message = "ON CONFLICT DO UPDATE requires inference specification or constraint name";
-            return Err(SqlError::new("42601", message).with_hint("For example, ON CONFLICT (column_name)."));
+            return Err(SqlError::new(SYNTAX_ERROR, message).with_hint("For example, ON CONFLICT (column_name)."));
         }
         ast::OnConflictAction::DoUpdate(update) => {
             let values = assignments(update.assignments)?;

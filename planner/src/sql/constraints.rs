@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast::{self, ColumnOption, TableConstraint};
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::constraint::{Key, ReferenceAction, Timing};
+use meridian_proto::sqlstate::SYNTAX_ERROR;
 
 use super::ddl::{bare_text, identifier, object_name};
 use super::statement::{Name, Statement};
@@ -222,7 +223,7 @@ fn reference(foreign: &ast::ForeignKeyConstraint) -> Result<SpecKind, SqlError> 
         foreign.characteristics.as_ref().is_some_and(|of| of.initially == Some(ast::DeferrableInitial::Deferred));
     let is_deferrable = foreign.characteristics.as_ref().and_then(|of| of.deferrable).unwrap_or(is_deferred);
     if is_deferred && !is_deferrable {
-        return Err(SqlError::new("42601", "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
+        return Err(SqlError::new(SYNTAX_ERROR, "constraint declared INITIALLY DEFERRED must be DEFERRABLE"));
     }
     // For a single column, all kinds of MATCH mean the same.
     if foreign.columns.len() > 1

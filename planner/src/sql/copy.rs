@@ -6,6 +6,7 @@ use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use super::statement::{CopyFrom, CopyTo, Name, Statement};
 use super::syntax::{parse_query, parse_query_text};
@@ -34,7 +35,7 @@ pub(super) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Ok(Statement::CopyFrom(CopyFrom { table: Name { schema, name }, columns, options, condition }.into()));
     }
     if cursor.is_word("where") {
-        return Err(SqlError::new("42601", "WHERE clause not allowed with COPY TO"));
+        return Err(SqlError::new(SYNTAX_ERROR, "WHERE clause not allowed with COPY TO"));
     }
     let quote = |name: &String| format!("\"{}\"", name.replace('"', "\"\""));
     let list = columns.iter().map(quote).collect::<Vec<_>>().join(", ");
@@ -128,7 +129,12 @@ fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
                 "text" => CopyFormat::Text,
                 "csv" => CopyFormat::Csv,
                 "binary" => CopyFormat::Binary,
-                _ => return Err(SqlError::new("22023", format!("COPY format \"{format}\" not recognized"))),
+                _ => {
+                    return Err(SqlError::new(
+                        INVALID_PARAMETER_VALUE,
+                        format!("COPY format \"{format}\" not recognized"),
+                    ));
+                }
             });
         }
         "delimiter" => said.delimiter = Some(value(cursor)?),
@@ -144,7 +150,7 @@ fn parse_option(cursor: &mut Cursor, said: &mut Said) -> Result<(), SqlError> {
             let _ = optional_value(cursor);
         }
         "encoding" => said.encoding = Some(encoding(&value(cursor)?)?),
-        _ => return Err(SqlError::new("42601", format!("option \"{name}\" not recognized"))),
+        _ => return Err(SqlError::new(SYNTAX_ERROR, format!("option \"{name}\" not recognized"))),
     }
     Ok(())
 }
@@ -155,7 +161,7 @@ fn parse_header(cursor: &mut Cursor) -> Result<CopyHeader, SqlError> {
         "true" | "on" | "1" => Ok(CopyHeader::Present),
         "false" | "off" | "0" => Ok(CopyHeader::None),
         "match" => Ok(CopyHeader::Match),
-        _ => Err(SqlError::new("42601", "header requires a Boolean value or \"match\"")),
+        _ => Err(SqlError::new(SYNTAX_ERROR, "header requires a Boolean value or \"match\"")),
     }
 }
 
@@ -242,7 +248,7 @@ impl Said {
         if options.format == CopyFormat::Binary {
             if self.delimiter.is_some() || self.null.is_some() {
                 let what = if self.delimiter.is_some() { "DELIMITER" } else { "NULL" };
-                return Err(SqlError::new("42601", format!("cannot specify {what} in BINARY mode")));
+                return Err(SqlError::new(SYNTAX_ERROR, format!("cannot specify {what} in BINARY mode")));
             }
             if self.header.is_some_and(|header| header != CopyHeader::None) {
                 return refuse("cannot specify HEADER in BINARY mode");
@@ -264,7 +270,10 @@ impl Said {
         }
         if let Some(null) = self.null {
             if null.contains(['\r', '\n']) {
-                return Err(SqlError::new("22023", "COPY null representation cannot use newline or carriage return"));
+                return Err(SqlError::new(
+                    INVALID_PARAMETER_VALUE,
+                    "COPY null representation cannot use newline or carriage return",
+                ));
             }
             if null.as_bytes().contains(&options.delimiter) {
                 return refuse("COPY delimiter must not appear in the NULL specification");
@@ -276,7 +285,7 @@ impl Said {
             options.escape = options.quote;
         }
         if is_csv && options.quote == options.delimiter {
-            return Err(SqlError::new("22023", "COPY delimiter and quote must be different"));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "COPY delimiter and quote must be different"));
         }
         if let Some(escape) = &self.escape {
             options.escape = one_byte(escape, "escape")?;
@@ -299,13 +308,13 @@ fn one_byte(text: &str, what: &str) -> Result<u8, SqlError> {
 
 fn check_delimiter(delimiter: u8, is_csv: bool) -> Result<(), SqlError> {
     if matches!(delimiter, b'\r' | b'\n') {
-        return Err(SqlError::new("22023", "COPY delimiter cannot be newline or carriage return"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "COPY delimiter cannot be newline or carriage return"));
     }
     if !is_csv
         && (delimiter == b'\\' || delimiter == b'.' || delimiter.is_ascii_lowercase() || delimiter.is_ascii_digit())
     {
         let shown = char::from(delimiter);
-        return Err(SqlError::new("22023", format!("COPY delimiter cannot be \"{shown}\"")));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("COPY delimiter cannot be \"{shown}\"")));
     }
     Ok(())
 }

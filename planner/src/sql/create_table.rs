@@ -3,6 +3,7 @@
 
 use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use meridian_proto::sqlstate::INVALID_TABLE_DEFINITION;
 
 use super::ddl::create_table;
 use super::statement::{CreateTable, CreateTableAs, Like, Name, OnCommit, Statement, TEMPORARY};
@@ -57,7 +58,9 @@ pub(super) fn placed(name: Name, is_temporary: bool) -> Result<Name, SqlError> {
     match name.schema.as_deref() {
         _ if !is_temporary => Ok(name),
         None | Some(TEMPORARY) => Ok(Name { schema: Some(TEMPORARY.to_owned()), ..name }),
-        Some(_) => Err(SqlError::new("42P16", "cannot create temporary relation in non-temporary schema")),
+        Some(_) => {
+            Err(SqlError::new(INVALID_TABLE_DEFINITION, "cannot create temporary relation in non-temporary schema"))
+        }
     }
 }
 
@@ -66,7 +69,7 @@ fn on_commit(cursor: &mut Cursor, table: &Name) -> Result<OnCommit, SqlError> {
         return Ok(OnCommit::default());
     }
     if table.schema.as_deref() != Some(TEMPORARY) {
-        return Err(SqlError::new("42P16", "ON COMMIT can only be used on temporary tables"));
+        return Err(SqlError::new(INVALID_TABLE_DEFINITION, "ON COMMIT can only be used on temporary tables"));
     }
     let forms: [(&[&str], _); 3] = [
         (&["drop"], OnCommit::Drop),

@@ -5,6 +5,7 @@ use datafusion::sql::sqlparser::ast::{self, ColumnOption, CreateTableOptions, Ex
 use meridian_proto::constraint::{Generated, GeneratedKind};
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DUPLICATE_COLUMN, FEATURE_NOT_SUPPORTED, SYNTAX_ERROR, UNDEFINED_OBJECT};
 use meridian_proto::{ColumnId, SqlType};
 
 use super::constraints;
@@ -28,7 +29,10 @@ pub(super) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlE
         user_types.extend(new.user_type.map(|name| (columns.len(), name)));
         let column = new.column;
         if columns.iter().any(|known| known.name == column.name) {
-            return Err(SqlError::new("42701", format!("column \"{}\" specified more than once", column.name)));
+            return Err(SqlError::new(
+                DUPLICATE_COLUMN,
+                format!("column \"{}\" specified more than once", column.name),
+            ));
         }
         columns.push(column);
     }
@@ -132,7 +136,7 @@ fn generated_kind(
     let Some((generated_as, options, expr, mode)) = option else { return Ok(None) };
     if column.default.is_some() {
         let message = format!("both default and generation expression specified for column \"{}\"", column.name);
-        return Err(SqlError::new("42601", message));
+        return Err(SqlError::new(SYNTAX_ERROR, message));
     }
     if let Some(expr) = expr {
         if *mode != Some(ast::GeneratedExpressionMode::Stored) {
@@ -148,10 +152,10 @@ fn generated_kind(
 fn check_default(expr: &Expr) -> Result<(), SqlError> {
     match expr {
         Expr::Identifier(name) if !name.value.to_ascii_lowercase().starts_with("current_") => {
-            Err(SqlError::new("0A000", "cannot use column reference in DEFAULT expression"))
+            Err(SqlError::new(FEATURE_NOT_SUPPORTED, "cannot use column reference in DEFAULT expression"))
         }
         Expr::Subquery(_) | Expr::Exists { .. } => {
-            Err(SqlError::new("0A000", "cannot use subquery in DEFAULT expression"))
+            Err(SqlError::new(FEATURE_NOT_SUPPORTED, "cannot use subquery in DEFAULT expression"))
         }
         _ => Ok(()),
     }
@@ -169,7 +173,7 @@ pub(crate) fn object_name(name: &ast::ObjectName) -> Result<Name, SqlError> {
         Some([table]) => Ok(Name { schema: None, name: table.clone() }),
         Some([schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
         Some([_, schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
-        _ => Err(SqlError::new("42601", format!("improper qualified name (too many dotted names): {name}"))),
+        _ => Err(SqlError::new(SYNTAX_ERROR, format!("improper qualified name (too many dotted names): {name}"))),
     }
 }
 
@@ -181,7 +185,7 @@ pub(super) fn bare_text(expr: &ast::Expr) -> String {
 /// The name of a type that is not built in. Only the catalog knows whether it exists.
 pub(super) fn user_type(data_type: &ast::DataType) -> Option<Name> {
     let ast::DataType::Custom(name, arguments) = data_type else { return None };
-    let is_unknown = arguments.is_empty() && sql_type(data_type).is_err_and(|error| error.sqlstate == "42704");
+    let is_unknown = arguments.is_empty() && sql_type(data_type).is_err_and(|error| error.sqlstate == UNDEFINED_OBJECT);
     object_name(name).ok().filter(|_| is_unknown)
 }
 

@@ -1,6 +1,7 @@
 //! Parses CREATE TYPE, COMMENT, and ALTER of views, sequences, types and indexes.
 
 use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNIQUE_VIOLATION};
 
 use super::roles::RoleSpec;
 use super::sequences::sequence_change;
@@ -23,7 +24,7 @@ pub(super) fn create_type(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         }
         let label = label(cursor)?;
         if labels.contains(&label) {
-            return Err(SqlError::new("23505", format!("enum label \"{label}\" is given twice")));
+            return Err(SqlError::new(UNIQUE_VIOLATION, format!("enum label \"{label}\" is given twice")));
         }
         labels.push(label);
     }
@@ -76,7 +77,7 @@ pub(super) fn comment_on(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let on = match cursor.identifier()?.as_str() {
         "table" => Commented::Table(qualified(cursor)?),
         "column" => {
-            let unqualified = || SqlError::new("42601", "column name must be qualified");
+            let unqualified = || SqlError::new(SYNTAX_ERROR, "column name must be qualified");
             let (table, column) = super::sequences::owner_of(cursor).ok().flatten().ok_or_else(unqualified)?;
             Commented::Column(table, column)
         }
@@ -107,7 +108,7 @@ fn label(cursor: &mut Cursor) -> Result<String, SqlError> {
     const BYTES_MAX: usize = 63;
     let label = cursor.string().ok_or_else(|| cursor.error())?;
     if label.len() > BYTES_MAX {
-        return Err(SqlError::new("42602", format!("invalid enum label \"{label}\"")));
+        return Err(SqlError::new(INVALID_NAME, format!("invalid enum label \"{label}\"")));
     }
     Ok(label)
 }

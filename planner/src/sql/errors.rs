@@ -10,6 +10,13 @@ use datafusion::common::{DataFusionError, SchemaError};
 use meridian_hyperfunctions::failures::{self, Failure, between, first_line, pg_type};
 use meridian_pgtypes::ValueError;
 use meridian_proto::Refusal;
+use meridian_proto::sqlstate::{
+    AMBIGUOUS_COLUMN, CANNOT_COERCE, CARDINALITY_VIOLATION, CONFIGURATION_LIMIT_EXCEEDED, DATATYPE_MISMATCH, DISK_FULL,
+    DUPLICATE_ALIAS, DUPLICATE_COLUMN, GROUPING_ERROR, INTERNAL_ERROR, INVALID_COLUMN_REFERENCE,
+    INVALID_ESCAPE_SEQUENCE, INVALID_PARAMETER_VALUE, INVALID_ROW_COUNT_IN_LIMIT_CLAUSE,
+    INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, IO_ERROR, OUT_OF_MEMORY, QUERY_CANCELED, SYNTAX_ERROR, UNDEFINED_COLUMN,
+    UNDEFINED_FUNCTION, UNDEFINED_TABLE,
+};
 
 use super::missing::unknown_function;
 use crate::error::SqlError;
@@ -39,19 +46,19 @@ fn translate(error: &DataFusionError) -> SqlError {
         DataFusionError::Shared(inner) => translate(inner),
         DataFusionError::Collection(errors) => match errors.first() {
             Some(first) => translate(first),
-            None => SqlError::new("XX000", error.strip_backtrace()),
+            None => SqlError::new(INTERNAL_ERROR, error.strip_backtrace()),
         },
         DataFusionError::SchemaError(schema, _) => schema_error(schema),
-        DataFusionError::ResourcesExhausted(message) => SqlError::new("53200", "out of memory")
+        DataFusionError::ResourcesExhausted(message) => SqlError::new(OUT_OF_MEMORY, "out of memory")
             .with_detail(first_line(message))
             .with_hint("Ask for fewer rows or groups at once, or raise \"sql.memory\" or the role's own limit."),
         DataFusionError::NotImplemented(message) => not_implemented(message),
         DataFusionError::Plan(message) => plan_error(message),
         DataFusionError::Execution(message) => execution_error(message),
         DataFusionError::ExecutionJoin(join) if join.is_cancelled() => canceled(),
-        DataFusionError::SQL(parser, _) => SqlError::new("42601", parser.to_string()),
+        DataFusionError::SQL(parser, _) => SqlError::new(SYNTAX_ERROR, parser.to_string()),
         DataFusionError::IoError(io) => io_error(io.kind(), io.to_string()),
-        other => SqlError::new("XX000", first_line(&other.strip_backtrace())),
+        other => SqlError::new(INTERNAL_ERROR, first_line(&other.strip_backtrace())),
     }
 }
 
@@ -73,7 +80,7 @@ fn translate_any(error: &(dyn Error + Send + Sync + 'static)) -> SqlError {
     }
     match failures::of_any(error) {
         Some(failure) => failure.into(),
-        None => SqlError::new("XX000", error.to_string()),
+        None => SqlError::new(INTERNAL_ERROR, error.to_string()),
     }
 }
 
@@ -84,18 +91,18 @@ pub(super) fn is_field_access(error: &DataFusionError) -> bool {
 }
 
 pub(crate) fn canceled() -> SqlError {
-    SqlError::new("57014", "canceling statement due to user request")
+    SqlError::new(QUERY_CANCELED, "canceling statement due to user request")
 }
 
 fn translate_arrow(error: &ArrowError) -> SqlError {
     match error {
         ArrowError::ExternalError(inner) => translate_any(inner.as_ref()),
-        ArrowError::MemoryError(message) => SqlError::new("53200", "out of memory").with_detail(message.clone()),
+        ArrowError::MemoryError(message) => SqlError::new(OUT_OF_MEMORY, "out of memory").with_detail(message.clone()),
         ArrowError::NotYetImplemented(message) => not_implemented(message),
         ArrowError::IoError(message, io) => io_error(io.kind(), message.clone()),
         other => match failures::of_arrow(other) {
             Some(failure) => failure.into(),
-            None => SqlError::new("XX000", first_line(&other.to_string())),
+            None => SqlError::new(INTERNAL_ERROR, first_line(&other.to_string())),
         },
     }
 }
@@ -104,14 +111,17 @@ fn translate_arrow(error: &ArrowError) -> SqlError {
 /// its own.
 fn io_error(kind: ErrorKind, message: String) -> SqlError {
     if message.contains("used disk space during the spilling") {
-        return SqlError::new("53400", "temporary files of all statements exceed \"sql.temporary_files\"")
-            .with_hint("Send it again later, or ask for less at a time, or raise \"sql.temporary_files\".");
+        return SqlError::new(
+            CONFIGURATION_LIMIT_EXCEEDED,
+            "temporary files of all statements exceed \"sql.temporary_files\"",
+        )
+        .with_hint("Send it again later, or ask for less at a time, or raise \"sql.temporary_files\".");
     }
     if kind == ErrorKind::StorageFull || message.contains("No space left on device") {
-        return SqlError::new("53100", "could not write to a temporary file: No space left on device")
+        return SqlError::new(DISK_FULL, "could not write to a temporary file: No space left on device")
             .with_hint("Free some space on the disk of the access node.");
     }
-    SqlError::new("58030", first_line(&message))
+    SqlError::new(IO_ERROR, first_line(&message))
 }
 
 impl From<Failure> for SqlError {
@@ -144,24 +154,24 @@ fn schema_error(error: &SchemaError) -> SqlError {
     match error {
         SchemaError::FieldNotFound { field, valid_fields } => {
             let Some(relation) = &field.relation else {
-                return SqlError::new("42703", format!("column \"{}\" does not exist", field.name));
+                return SqlError::new(UNDEFINED_COLUMN, format!("column \"{}\" does not exist", field.name));
             };
             let table = relation.table();
             let known = valid_fields.iter().any(|f| f.relation.as_ref().is_some_and(|r| r.table() == table));
             if known {
-                SqlError::new("42703", format!("column {table}.{} does not exist", field.name))
+                SqlError::new(UNDEFINED_COLUMN, format!("column {table}.{} does not exist", field.name))
             } else {
-                SqlError::new("42P01", format!("missing FROM-clause entry for table \"{table}\""))
+                SqlError::new(UNDEFINED_TABLE, format!("missing FROM-clause entry for table \"{table}\""))
             }
         }
         SchemaError::AmbiguousReference { field } => {
-            SqlError::new("42702", format!("column reference \"{}\" is ambiguous", field.name))
+            SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{}\" is ambiguous", field.name))
         }
         SchemaError::DuplicateQualifiedField { qualifier, .. } => {
-            SqlError::new("42712", format!("table name \"{}\" specified more than once", qualifier.table()))
+            SqlError::new(DUPLICATE_ALIAS, format!("table name \"{}\" specified more than once", qualifier.table()))
         }
         SchemaError::DuplicateUnqualifiedField { name } => {
-            SqlError::new("42701", format!("column \"{name}\" specified more than once"))
+            SqlError::new(DUPLICATE_COLUMN, format!("column \"{name}\" specified more than once"))
         }
     }
 }
@@ -173,14 +183,14 @@ const NO_MATCH_HINT: &str =
 pub(super) fn no_function(name: &str, types: &[DataType]) -> DataFusionError {
     let types: Vec<_> = types.iter().map(type_name).collect();
     let message = format!("function {name}({}) does not exist", types.join(", "));
-    external(SqlError::new("42883", message).with_hint(NO_MATCH_HINT))
+    external(SqlError::new(UNDEFINED_FUNCTION, message).with_hint(NO_MATCH_HINT))
 }
 
 /// Refuses an operator between operands of these types. A prefix operator has no left one.
 pub(super) fn no_arithmetic(left: Option<&DataType>, operator: &str, right: &DataType) -> DataFusionError {
     let left = left.map(|left| type_name(left) + " ").unwrap_or_default();
     let message = format!("operator does not exist: {left}{operator} {}", type_name(right));
-    external(SqlError::new("42883", message).with_hint(NO_OPERATOR_HINT))
+    external(SqlError::new(UNDEFINED_FUNCTION, message).with_hint(NO_OPERATOR_HINT))
 }
 
 fn type_name(data_type: &DataType) -> String {
@@ -200,21 +210,21 @@ fn plan_error(message: &str) -> SqlError {
     {
         let (name, types) = call.split_once('(').unwrap_or((call, ""));
         let types = types.strip_suffix(')').unwrap_or(types);
-        return SqlError::new("42883", format!("function {name}({}) does not exist", pg_types(types)))
+        return SqlError::new(UNDEFINED_FUNCTION, format!("function {name}({}) does not exist", pg_types(types)))
             .with_hint(NO_MATCH_HINT);
     }
     if message.starts_with("function ") && message.ends_with("does not exist") {
         let types = between(message, "(", ") does not exist").unwrap_or_default();
         let name = between(message, "function ", "(").unwrap_or_default();
-        return SqlError::new("42883", format!("function {name}({}) does not exist", pg_types(types)))
+        return SqlError::new(UNDEFINED_FUNCTION, format!("function {name}({}) does not exist", pg_types(types)))
             .with_hint(NO_MATCH_HINT);
     }
     if let Some(name) = between(message, "to satisfy a call to '", "'") {
-        return SqlError::new("42883", format!("function {name} does not exist")).with_hint(NO_MATCH_HINT);
+        return SqlError::new(UNDEFINED_FUNCTION, format!("function {name} does not exist")).with_hint(NO_MATCH_HINT);
     }
     if message.contains("does not support zero arguments") {
         let name = between(message, "'", "'").unwrap_or_default();
-        return SqlError::new("42883", format!("function {name}() does not exist")).with_hint(NO_MATCH_HINT);
+        return SqlError::new(UNDEFINED_FUNCTION, format!("function {name}() does not exist")).with_hint(NO_MATCH_HINT);
     }
     operator_error(message).or_else(|| grouping_error(message)).unwrap_or_else(|| other_plan_error(message))
 }
@@ -244,10 +254,10 @@ fn operator_error(message: &str) -> Option<SqlError> {
     if let connective @ ("AND" | "OR") = words[operator] {
         let wrong = if left == "Boolean" { &right } else { &left };
         let text = format!("argument of {connective} must be type boolean, not type {}", pg_type(wrong));
-        return Some(SqlError::new("42804", text));
+        return Some(SqlError::new(DATATYPE_MISMATCH, text));
     }
     let text = format!("operator does not exist: {} {} {}", pg_type(&left), words[operator], pg_type(right.trim()));
-    Some(SqlError::new("42883", text).with_hint(NO_OPERATOR_HINT))
+    Some(SqlError::new(UNDEFINED_FUNCTION, text).with_hint(NO_OPERATOR_HINT))
 }
 
 fn grouping_error(message: &str) -> Option<SqlError> {
@@ -260,12 +270,12 @@ fn grouping_error(message: &str) -> Option<SqlError> {
             .unwrap_or_default();
         let column = column.replace('"', "");
         return Some(SqlError::new(
-            "42803",
+            GROUPING_ERROR,
             format!("column \"{column}\" must appear in the GROUP BY clause or be used in an aggregate function"),
         ));
     }
     if message.contains("Aggregate functions are not allowed in the WHERE") {
-        return Some(SqlError::new("42803", "aggregate functions are not allowed in WHERE"));
+        return Some(SqlError::new(GROUPING_ERROR, "aggregate functions are not allowed in WHERE"));
     }
     None
 }
@@ -287,21 +297,25 @@ fn unplanned_subquery() -> SqlError {
 
 /// A part of DataFusion's message, with PostgreSQL's SQLSTATE and message for it.
 const FIXED_MESSAGES: [(&str, &str, &str); 7] = [
-    ("Cannot access field at argument", "42703", "a column of that name does not exist in a value that is no row"),
-    ("Aggregate function calls cannot be nested", "42803", "aggregate function calls cannot be nested"),
-    ("SELECT * with no tables", "42601", "SELECT * with no tables specified is not valid"),
+    (
+        "Cannot access field at argument",
+        UNDEFINED_COLUMN,
+        "a column of that name does not exist in a value that is no row",
+    ),
+    ("Aggregate function calls cannot be nested", GROUPING_ERROR, "aggregate function calls cannot be nested"),
+    ("SELECT * with no tables", SYNTAX_ERROR, "SELECT * with no tables specified is not valid"),
     (
         "expressions must appear in select list",
-        "42P10",
+        INVALID_COLUMN_REFERENCE,
         "for SELECT DISTINCT, ORDER BY expressions must appear in select list",
     ),
     (
         "SELECT DISTINCT ON expressions must match",
-        "42P10",
+        INVALID_COLUMN_REFERENCE,
         "SELECT DISTINCT ON expressions must match initial ORDER BY expressions",
     ),
-    ("LIMIT must be >=", "2201W", "LIMIT must not be negative"),
-    ("OFFSET must be >=", "2201X", "OFFSET must not be negative"),
+    ("LIMIT must be >=", INVALID_ROW_COUNT_IN_LIMIT_CLAUSE, "LIMIT must not be negative"),
+    ("OFFSET must be >=", INVALID_ROW_COUNT_IN_RESULT_OFFSET_CLAUSE, "OFFSET must not be negative"),
 ];
 
 fn other_plan_error(message: &str) -> SqlError {
@@ -311,80 +325,87 @@ fn other_plan_error(message: &str) -> SqlError {
     let text = first_line(message);
     if message.contains("Ambiguous reference") {
         let column = text.rsplit(' ').next().unwrap_or_default().replace('"', "");
-        return SqlError::new("42702", format!("column reference \"{column}\" is ambiguous"));
+        return SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{column}\" is ambiguous"));
     }
     if message.contains("queries have different number of columns") {
         let operator = text.split(' ').next().unwrap_or("UNION").to_owned();
-        return SqlError::new("42601", format!("each {operator} query must have the same number of columns"));
+        return SqlError::new(SYNTAX_ERROR, format!("each {operator} query must have the same number of columns"));
     }
     if let Some(position) = between(message, "Order by column out of bounds, specified: ", ",") {
-        return SqlError::new("42P10", format!("ORDER BY position {position} is not in select list"));
+        return SqlError::new(INVALID_COLUMN_REFERENCE, format!("ORDER BY position {position} is not in select list"));
     }
     if let Some((before, after)) =
         between(message, "Incompatible inputs for Union: Previous inputs were of type ", " on")
             .and_then(|types| types.split_once(", but got incompatible type "))
     {
         let text = format!("UNION types {} and {} cannot be matched", pg_type(before), pg_type(after));
-        return SqlError::new("42804", text);
+        return SqlError::new(DATATYPE_MISMATCH, text);
     }
     if let Some(names) = between(message, "Source table contains ", " names given as column alias") {
         let (columns, names) = names.split_once(" columns but only ").unwrap_or((names, ""));
-        return SqlError::new("42P10", format!("table has {columns} columns available but {names} columns specified"));
+        return SqlError::new(
+            INVALID_COLUMN_REFERENCE,
+            format!("table has {columns} columns available but {names} columns specified"),
+        );
     }
     if message.contains("Cannot find column with position") {
         let position = between(message, "with position ", " in").unwrap_or_default();
-        return SqlError::new("42P10", format!("position {position} is not in select list"));
+        return SqlError::new(INVALID_COLUMN_REFERENCE, format!("position {position} is not in select list"));
     }
     if message.contains("specified more than once") && message.contains("WITH query") {
         let name = between(message, "name \"", "\"").unwrap_or_default();
-        return SqlError::new("42712", format!("WITH query name \"{name}\" specified more than once"));
+        return SqlError::new(DUPLICATE_ALIAS, format!("WITH query name \"{name}\" specified more than once"));
     }
     if let Some(error) = cast_refusal(message) {
         return error;
     }
     if message.contains("Scalar subquery should only return one column") || message.contains("Too many columns!") {
-        return SqlError::new("42601", "subquery must return only one column");
+        return SqlError::new(SYNTAX_ERROR, "subquery must return only one column");
     }
     if SUBQUERY_LIMITS.iter().any(|limit| message.contains(limit)) {
         return unplanned_subquery();
     }
     if let Some(found) = message.split_once("requires a boolean expression, got ").map(|(_, rest)| first_line(rest)) {
         let text = format!("argument of NOT must be type boolean, not type {}", pg_type(found));
-        return SqlError::new("42804", text);
+        return SqlError::new(DATATYPE_MISMATCH, text);
     }
     if let Some(found) = message.split_once("Join condition must be boolean type, but got ").map(|(_, found)| found) {
         let text = format!("argument of JOIN/ON must be type boolean, not type {}", pg_type(first_line(found)));
-        return SqlError::new("42804", text);
+        return SqlError::new(DATATYPE_MISMATCH, text);
     }
     if let Some(table) = message.strip_prefix("Invalid qualifier ") {
-        return SqlError::new("42P01", format!("missing FROM-clause entry for table \"{}\"", first_line(table)));
+        return SqlError::new(
+            UNDEFINED_TABLE,
+            format!("missing FROM-clause entry for table \"{}\"", first_line(table)),
+        );
     }
     if let Some((left, right)) =
         between(message, "common type to coerce ", " in LIKE expression").and_then(|types| types.split_once(" and "))
     {
         let text = format!("operator does not exist: {} ~~ {}", pg_type(left), pg_type(right));
-        return SqlError::new("42883", text).with_hint(NO_OPERATOR_HINT);
+        return SqlError::new(UNDEFINED_FUNCTION, text).with_hint(NO_OPERATOR_HINT);
     }
     if let Some(sign) = between(message, "Unary operator '", "' only supports") {
-        return SqlError::new("42883", format!("operator does not exist: {sign} unknown")).with_hint(NO_OPERATOR_HINT);
+        return SqlError::new(UNDEFINED_FUNCTION, format!("operator does not exist: {sign} unknown"))
+            .with_hint(NO_OPERATOR_HINT);
     }
     if message.contains("Invalid escape character in LIKE") {
-        return SqlError::new("22025", "invalid escape string")
+        return SqlError::new(INVALID_ESCAPE_SEQUENCE, "invalid escape string")
             .with_hint("Escape string must be empty or one character.");
     }
     if message.contains("boolean") && message.contains("Cannot create filter") {
-        return SqlError::new("42804", "argument of WHERE must be type boolean");
+        return SqlError::new(DATATYPE_MISMATCH, "argument of WHERE must be type boolean");
     }
     if message.contains("to common types in CASE")
         || message.contains("common argument type")
         || message.contains("coerce")
     {
-        return SqlError::new("42804", text);
+        return SqlError::new(DATATYPE_MISMATCH, text);
     }
     if message.contains("Unsupported") || message.contains("not supported") || message.contains("not implemented") {
         return SqlError::unsupported(text);
     }
-    SqlError::new("42601", text)
+    SqlError::new(SYNTAX_ERROR, text)
 }
 
 /// Translates errors such as `Cannot cast type Int32 to Timestamp...` and `Unsupported CAST from Boolean to Date32`.
@@ -392,7 +413,7 @@ fn cast_refusal(message: &str) -> Option<SqlError> {
     let rest = message.split_once("CAST from ").or_else(|| message.split_once("cast from ")).map(|(_, rest)| rest)?;
     let (from, to) = first_line(rest).split_once(" to ")?;
     let text = format!("cannot cast type {} to {}", pg_type(from), pg_type(to.trim_end_matches('.')));
-    Some(SqlError::new("42846", text))
+    Some(SqlError::new(CANNOT_COERCE, text))
 }
 
 fn execution_error(message: &str) -> SqlError {
@@ -401,9 +422,13 @@ fn execution_error(message: &str) -> SqlError {
     }
     let text = first_line(message);
     if text.contains("more than one row") {
-        return SqlError::new("21000", "more than one row returned by a subquery used as an expression");
+        return SqlError::new(CARDINALITY_VIOLATION, "more than one row returned by a subquery used as an expression");
     }
-    let state = if text.starts_with("invalid input syntax") || text.contains("nvalid") { "22023" } else { "XX000" };
+    let state = if text.starts_with("invalid input syntax") || text.contains("nvalid") {
+        INVALID_PARAMETER_VALUE
+    } else {
+        INTERNAL_ERROR
+    };
     SqlError::new(state, text)
 }
 

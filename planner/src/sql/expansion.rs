@@ -12,6 +12,7 @@ use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::sql::sqlparser::ast::{CteAsMaterialized, Query, Visit};
+use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 
 use super::errors::external;
 use super::walk::visit_relations;
@@ -160,7 +161,7 @@ pub(super) fn check_casts(plan: &LogicalPlan) -> Result<()> {
 }
 
 fn too_complex(detail: String) -> DataFusionError {
-    external(SqlError::new("54001", "statement is too complex").with_detail(detail))
+    external(SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex").with_detail(detail))
 }
 
 fn terms_of(expr: &Expr) -> usize {

@@ -30,6 +30,7 @@ use datafusion::optimizer::AnalyzerRule;
 use meridian_fragment::gap_fill::{Bound, Filled, Filling, Lookup};
 use meridian_hyperfunctions::gaps::{GAPFILL, INTERPOLATE, LOCF};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
 use self::bounds::{Bounds, without_cast};
 pub(crate) use self::node::GapFill;
@@ -279,7 +280,7 @@ impl Select {
                     format!("{place} argument of interpolate returned record must match used {used} datatype");
                 let (found, wanted) = (name(field.data_type()), name(wanted));
                 return Err(external(
-                    SqlError::new("22023", message)
+                    SqlError::new(INVALID_PARAMETER_VALUE, message)
                         .with_detail(format!("Returned type {found} does not match expected type {wanted}.")),
                 ));
             }
@@ -360,7 +361,7 @@ impl<'a> Call<'a> {
             _ => {
                 return Err(external(
                     SqlError::new(
-                        "22023",
+                        INVALID_PARAMETER_VALUE,
                         "invalid time_bucket_gapfill argument: ts needs to refer to a single column if no start or \
                          finish is supplied",
                     )
@@ -375,7 +376,7 @@ impl<'a> Call<'a> {
             };
             if values.is_empty() {
                 let message = format!("missing time_bucket_gapfill argument: could not infer {name} from WHERE clause");
-                return Err(external(SqlError::new("22023", message).with_hint(BOUNDS_HINT)));
+                return Err(external(SqlError::new(INVALID_PARAMETER_VALUE, message).with_hint(BOUNDS_HINT)));
             }
             let bound = |(value, is_after): (Expr, bool)| {
                 let setting = settings.len();
@@ -507,7 +508,7 @@ fn hidden(kind: &str, number: usize) -> String {
 }
 
 fn refused(message: impl Into<String>) -> DataFusionError {
-    external(SqlError::new("22023", message))
+    external(SqlError::new(INVALID_PARAMETER_VALUE, message))
 }
 
 fn unsupported(message: impl Into<String>) -> DataFusionError {

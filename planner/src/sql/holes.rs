@@ -19,6 +19,7 @@ use datafusion::sql::sqlparser::tokenizer::Span;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::cut::Cut;
 use super::environment::Environment;
@@ -122,7 +123,7 @@ impl Hole {
         parameters: &[ScalarValue],
         environment: &Environment,
     ) -> Result<ScalarValue, SqlError> {
-        let lost = || SqlError::new("XX000", "a hole of a plan has no value");
+        let lost = || SqlError::new(INTERNAL_ERROR, "a hole of a plan has no value");
         match self {
             Self::Constant(index, Reading::Number(number)) => number.value(cut.written(*index)).ok_or_else(lost),
             Self::Constant(index, Reading::Text) => Ok(ScalarValue::Utf8(Some(cut.unquoted(*index).into_owned()))),

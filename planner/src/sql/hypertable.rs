@@ -8,6 +8,9 @@ use datafusion::sql::sqlparser::ast::{
     Value,
 };
 use meridian_pgtypes::parse_interval;
+use meridian_proto::sqlstate::{
+    DATETIME_FIELD_OVERFLOW, FEATURE_NOT_SUPPORTED, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_FUNCTION,
+};
 use meridian_proto::time::US_PER_DAY;
 
 use super::statement::{ChunkInterval, ComputedCall, HypertableCall, Name, Partitioning, SpaceCall, Statement};
@@ -214,7 +217,8 @@ fn parse_space_call(adds: bool, as_table: bool, args: &[FunctionArg]) -> Result<
         (true, true) => ("add_dimension", &GENERALIZED_DIMENSION),
     };
     let mut given = Arguments::read(function, names, args)?;
-    let relation = given.text("hypertable")?.ok_or_else(|| SqlError::new("22023", "hypertable cannot be NULL"))?;
+    let relation =
+        given.text("hypertable")?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "hypertable cannot be NULL"))?;
     let (mut added, mut partitions) = (given.text("column_name")?, given.integer("number_partitions")?);
     let mut interval = given.chunk_interval()?;
     match given.take("dimension") {
@@ -225,7 +229,7 @@ fn parse_space_call(adds: bool, as_table: bool, args: &[FunctionArg]) -> Result<
         _ => {}
     }
     if adds && added.is_none() {
-        return Err(SqlError::new("22023", "column_name cannot be NULL"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "column_name cannot be NULL"));
     }
     let call = SpaceCall {
         function,
@@ -245,8 +249,12 @@ fn partitioning(partitions: Option<i64>, interval: Option<ChunkInterval>) -> Res
     match (partitions, interval) {
         (Some(count), None) => partition_count(count).map(Partitioning::Hash),
         (None, Some(interval)) => Ok(Partitioning::Range(interval)),
-        (None, None) => Err(SqlError::new("22023", "cannot omit both the number of partitions and the interval")),
-        _ => Err(SqlError::new("22023", "cannot specify both the number of partitions and an interval")),
+        (None, None) => {
+            Err(SqlError::new(INVALID_PARAMETER_VALUE, "cannot omit both the number of partitions and the interval"))
+        }
+        _ => {
+            Err(SqlError::new(INVALID_PARAMETER_VALUE, "cannot specify both the number of partitions and an interval"))
+        }
     }
 }
 
@@ -263,7 +271,7 @@ fn place_arguments(
         };
         let name = name.ok_or_else(|| no_such_function(function, args.len()))?;
         if given.iter().any(|(known, _)| *known == name) {
-            return Err(SqlError::new("42601", format!("argument name \"{name}\" used more than once")));
+            return Err(SqlError::new(SYNTAX_ERROR, format!("argument name \"{name}\" used more than once")));
         }
         let expr = argument_expr(arg).ok_or_else(|| no_such_function(function, args.len()))?;
         given.push((name, evaluate(expr)?));
@@ -272,7 +280,7 @@ fn place_arguments(
 }
 
 fn no_such_function(function: &str, arguments: usize) -> SqlError {
-    SqlError::new("42883", format!("function {function} with these {arguments} arguments does not exist"))
+    SqlError::new(UNDEFINED_FUNCTION, format!("function {function} with these {arguments} arguments does not exist"))
         .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
 }
 
@@ -322,7 +330,8 @@ impl Arguments {
     }
 
     fn finish(mut self, as_table: bool, generalized: bool) -> Result<HypertableCall, SqlError> {
-        let relation = self.text("relation")?.ok_or_else(|| SqlError::new("22023", "relation cannot be NULL"))?;
+        let relation =
+            self.text("relation")?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "relation cannot be NULL"))?;
         let mut call = HypertableCall {
             function: self.function,
             as_table,
@@ -341,13 +350,16 @@ impl Arguments {
             match self.take("dimension") {
                 Some(Argument::Range { column, interval }) => (call.time_column, call.interval) = (column, interval),
                 Some(Argument::Hash { .. }) => {
-                    return Err(SqlError::new("0A000", "cannot use hash partitioning as the first dimension")
-                        .with_hint(
-                            "Use by_range for the time column, and a space key by create_hypertable's \
+                    return Err(SqlError::new(
+                        FEATURE_NOT_SUPPORTED,
+                        "cannot use hash partitioning as the first dimension",
+                    )
+                    .with_hint(
+                        "Use by_range for the time column, and a space key by create_hypertable's \
                                     partitioning_column.",
-                        ));
+                    ));
                 }
-                _ => return Err(SqlError::new("22023", "dimension cannot be NULL")),
+                _ => return Err(SqlError::new(INVALID_PARAMETER_VALUE, "dimension cannot be NULL")),
             }
         } else {
             self.classic_dimensions(&mut call)?;
@@ -361,12 +373,12 @@ impl Arguments {
 
     fn classic_dimensions(&mut self, call: &mut HypertableCall) -> Result<(), SqlError> {
         let time = self.text("time_column_name")?;
-        call.time_column = time.ok_or_else(|| SqlError::new("22023", "time column cannot be NULL"))?;
+        call.time_column = time.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "time column cannot be NULL"))?;
         call.interval = self.chunk_interval()?;
         let partitions = self.integer("number_partitions")?;
         if let Some(column) = self.text("partitioning_column")? {
             if partitions.is_none() && self.function == "create_hypertable" {
-                return Err(SqlError::new("22023", "invalid number of partitions for dimension")
+                return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid number of partitions for dimension")
                     .with_detail(format!("The dimension \"{column}\" needs a number of partitions."))
                     .with_hint("Set number_partitions, or use create_distributed_hypertable."));
             }
@@ -382,7 +394,9 @@ impl Arguments {
             Some(Argument::IntervalUs(us)) => Some(ChunkInterval::Us(us)),
             Some(Argument::Integer(number)) => Some(ChunkInterval::Integer(number)),
             Some(Argument::Text(text)) => Some(ChunkInterval::Us(interval_us(&text)?)),
-            Some(_) => return Err(SqlError::new("22023", "invalid interval type for chunk_time_interval")),
+            Some(_) => {
+                return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid interval type for chunk_time_interval"));
+            }
         })
     }
 
@@ -441,14 +455,14 @@ impl Arguments {
     }
 
     fn wrong_type(&self, name: &str, wanted: &str) -> SqlError {
-        SqlError::new("42883", format!("argument {name} of {} must be of type {wanted}", self.function))
+        SqlError::new(UNDEFINED_FUNCTION, format!("argument {name} of {} must be of type {wanted}", self.function))
     }
 }
 
 fn partition_count(count: i64) -> Result<u32, SqlError> {
     match u32::try_from(count) {
         Ok(count @ 1..=32767) => Ok(count),
-        _ => Err(SqlError::new("22023", "invalid number of partitions: must be between 1 and 32767")),
+        _ => Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid number of partitions: must be between 1 and 32767")),
     }
 }
 
@@ -457,7 +471,7 @@ fn interval_us(text: &str) -> Result<i64, SqlError> {
     let interval = parse_interval(text).map_err(|error| SqlError::new(error.sqlstate, error.message))?;
     let days = i64::from(interval.months) * 30 + i64::from(interval.days);
     let us = days.checked_mul(US_PER_DAY).and_then(|us| us.checked_add(interval.nanoseconds / 1000));
-    us.ok_or_else(|| SqlError::new("22008", "interval out of range"))
+    us.ok_or_else(|| SqlError::new(DATETIME_FIELD_OVERFLOW, "interval out of range"))
 }
 
 fn evaluate(expr: &Expr) -> Result<Argument, SqlError> {
@@ -532,7 +546,7 @@ fn dimension(function: &Function) -> Result<Option<Argument>, SqlError> {
         }
     }
     let [Argument::Text(column), second] = values else {
-        return Err(SqlError::new("22023", "column_name cannot be NULL"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "column_name cannot be NULL"));
     };
     Ok(Some(if name == "by_range" {
         let interval = match second {
@@ -540,7 +554,7 @@ fn dimension(function: &Function) -> Result<Option<Argument>, SqlError> {
             Argument::IntervalUs(us) => Some(ChunkInterval::Us(us)),
             Argument::Integer(number) => Some(ChunkInterval::Integer(number)),
             Argument::Text(text) => Some(ChunkInterval::Us(interval_us(&text)?)),
-            _ => return Err(SqlError::new("22023", "invalid interval type for by_range")),
+            _ => return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid interval type for by_range")),
         };
         Argument::Range { column, interval }
     } else {

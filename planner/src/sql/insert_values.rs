@@ -5,6 +5,7 @@ use std::ops::Range;
 
 use datafusion::sql::sqlparser::ast::{self, UnaryOperator, Value};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::SYNTAX_ERROR;
 
 use super::change::{has_query, is_default, parameter_number};
 use super::syntax::parse_expression;
@@ -47,7 +48,7 @@ impl Values {
     pub(super) fn try_new(rows: Vec<Vec<ast::Expr>>) -> Result<Self, SqlError> {
         let width = rows.first().map_or(0, Vec::len);
         if rows.iter().any(|row| row.len() != width) {
-            return Err(SqlError::new("42601", "VALUES lists must all be the same length"));
+            return Err(SqlError::new(SYNTAX_ERROR, "VALUES lists must all be the same length"));
         }
         let mut values = Self { rows: rows.len(), width, casts: vec![None; width], ..Self::default() };
         for expr in rows.into_iter().flatten() {

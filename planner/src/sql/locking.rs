@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast;
 use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::UNDEFINED_TABLE;
 
 use super::change::{Target, numbered_items};
 use super::ddl::{identifier, object_name};
@@ -50,7 +51,7 @@ pub(super) fn locking_query(mut query: ast::Query) -> Result<LockingQuery, SqlEr
     let is_named = |target: &Target, name: &Name| identifier(&target.shown) == name.name;
     if let Some(name) = named.iter().find(|name| !targets.iter().any(|target| is_named(target, name))) {
         return Err(SqlError::new(
-            "42P01",
+            UNDEFINED_TABLE,
             format!("relation \"{}\" in FOR UPDATE clause not found in FROM clause", name.name),
         ));
     }

@@ -1,5 +1,7 @@
 //! Names of PostgreSQL's functions, to tell a function that is not supported yet from a misspelt name.
 
+use meridian_proto::sqlstate::UNDEFINED_FUNCTION;
+
 use crate::error::SqlError;
 
 /// Functions of PostgreSQL 15 that statements call. Functions that only implement types, operators and encodings are
@@ -105,7 +107,7 @@ pub(super) fn unknown_function(name: &str) -> SqlError {
         return SqlError::unsupported(format!("function {name} is not supported yet"))
             .with_hint("PostgreSQL has this function, Meridian does not. No cast will help.");
     }
-    SqlError::new("42883", format!("function {name} does not exist"))
+    SqlError::new(UNDEFINED_FUNCTION, format!("function {name} does not exist"))
         .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
 }
 

@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::parser::Parser;
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use super::alter::alter_table;
 use super::calls::procedure_call;
@@ -58,7 +59,7 @@ impl Query {
 /// anything runs.
 fn refused(result: Result<Statement, SqlError>) -> Result<Statement, SqlError> {
     match result {
-        Err(error) if error.sqlstate != "42601" => Ok(Statement::Refused(error)),
+        Err(error) if error.sqlstate != SYNTAX_ERROR => Ok(Statement::Refused(error)),
         result => result,
     }
 }
@@ -643,10 +644,10 @@ fn explain_options(cursor: &mut Cursor, options: &mut ExplainOptions) -> Result<
                 other => {
                     let other = other.unwrap_or_default();
                     let message = format!("unrecognized value for EXPLAIN option \"format\": \"{other}\"");
-                    return Err(SqlError::new("22023", message));
+                    return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
                 }
             },
-            _ => return Err(SqlError::new("42601", format!("unrecognized EXPLAIN option \"{name}\""))),
+            _ => return Err(SqlError::new(SYNTAX_ERROR, format!("unrecognized EXPLAIN option \"{name}\""))),
         }
         if cursor.eat(&Token::RParen) {
             return Ok(());

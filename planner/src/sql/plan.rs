@@ -32,6 +32,10 @@ use meridian_hyperfunctions::scalar_function;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
+use meridian_proto::sqlstate::{
+    AMBIGUOUS_COLUMN, FEATURE_NOT_SUPPORTED, GROUPING_ERROR, INTERNAL_ERROR, UNDEFINED_FUNCTION, UNDEFINED_PARAMETER,
+    UNDEFINED_TABLE, WINDOWING_ERROR,
+};
 use meridian_proto::types::SQL_TYPE_KEY;
 
 use super::aliases::set_apart;
@@ -331,7 +335,7 @@ impl<'a> Planning<'a> {
 
     /// The value of a parameter such as `$1`; `None` while the statement is only described.
     pub(super) fn value_of(&self, id: &str) -> Result<Option<ScalarValue>, SqlError> {
-        let missing = || SqlError::new("42P02", format!("there is no parameter {id}"));
+        let missing = || SqlError::new(UNDEFINED_PARAMETER, format!("there is no parameter {id}"));
         let number: usize = id.strip_prefix('$').and_then(|digits| digits.parse().ok()).ok_or_else(missing)?;
         let Some(values) = self.values else {
             self.arguments.lock().unwrap_or_else(PoisonError::into_inner).entry(number).or_default();
@@ -388,12 +392,12 @@ impl<'a> Planning<'a> {
                 Ok(self.rewritten_query(query, types).map_err(|_| error)?)
             }
             Err(error) => match SqlError::from(error) {
-                error if error.sqlstate == "42883" && error.message.contains("(bytea)") => {
+                error if error.sqlstate == UNDEFINED_FUNCTION && error.message.contains("(bytea)") => {
                     let mut query = settled.as_ref().unwrap_or(query).clone();
                     prefer_accessors(&mut query);
                     self.rewritten_query(rewrite_query(&query)?, types).map_err(|_| error)
                 }
-                error if error.sqlstate == "42702" && self.opening.is_none() => {
+                error if error.sqlstate == AMBIGUOUS_COLUMN && self.opening.is_none() => {
                     let mut query = rewritten()?;
                     if !hide_repeated_names(&mut query) {
                         return Err(error);
@@ -511,7 +515,7 @@ impl<'a> Planning<'a> {
     pub(crate) fn coerced(&self, expr: Expr) -> Result<Expr, SqlError> {
         let plan = self.analyzed(one_row(vec![expr.alias("value")])?, &self.relations.objects())?;
         let expr = plan.expressions().into_iter().next();
-        expr.map(Expr::unalias).ok_or_else(|| SqlError::new("XX000", "an expression was lost"))
+        expr.map(Expr::unalias).ok_or_else(|| SqlError::new(INTERNAL_ERROR, "an expression was lost"))
     }
 
     /// The query of a view, as a table.
@@ -545,7 +549,7 @@ impl<'a> Planning<'a> {
         let plan = LogicalPlanBuilder::from(LogicalPlan::EmptyRelation(rows)).filter(condition)?.build()?;
         match guard_plan(self.analyze(plan)?)? {
             LogicalPlan::Filter(filter) => Ok(filter.predicate),
-            _ => Err(SqlError::new("XX000", "a condition was lost")),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "a condition was lost")),
         }
     }
 
@@ -561,7 +565,7 @@ impl<'a> Planning<'a> {
         let rows = EmptyRelation { produce_one_row: false, schema: Arc::clone(schema) };
         let plan = LogicalPlanBuilder::from(LogicalPlan::EmptyRelation(rows)).project([value.alias("value")])?;
         let value = guard_plan(self.analyze(plan.build()?)?)?.expressions().into_iter().next();
-        value.map(Expr::unalias).ok_or_else(|| SqlError::new("XX000", "an expression was lost"))
+        value.map(Expr::unalias).ok_or_else(|| SqlError::new(INTERNAL_ERROR, "an expression was lost"))
     }
 
     /// Evaluates an expression without columns.
@@ -652,10 +656,12 @@ impl<'a> Planning<'a> {
 pub(crate) fn check_row_condition(condition: &Expr, place: &str) -> Result<(), SqlError> {
     let refusal = |expr: &Expr| match expr {
         Expr::ScalarSubquery(_) | Expr::Exists(_) | Expr::InSubquery(_) | Expr::SetComparison(_) => {
-            Some(("0A000", format!("cannot use subquery in {place}")))
+            Some((FEATURE_NOT_SUPPORTED, format!("cannot use subquery in {place}")))
         }
-        Expr::AggregateFunction(_) => Some(("42803", format!("aggregate functions are not allowed in {place}s"))),
-        Expr::WindowFunction(_) => Some(("42P20", format!("window functions are not allowed in {place}s"))),
+        Expr::AggregateFunction(_) => {
+            Some((GROUPING_ERROR, format!("aggregate functions are not allowed in {place}s")))
+        }
+        Expr::WindowFunction(_) => Some((WINDOWING_ERROR, format!("window functions are not allowed in {place}s"))),
         _ => None,
     };
     let mut found = None;
@@ -731,7 +737,7 @@ pub(crate) fn output_columns(plan: &LogicalPlan) -> Result<Vec<OutputColumn>, Sq
 
 pub(crate) fn no_such_table(schema: Option<&str>, name: &str) -> SqlError {
     let full = schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"));
-    SqlError::new("42P01", format!("relation \"{full}\" does not exist"))
+    SqlError::new(UNDEFINED_TABLE, format!("relation \"{full}\" does not exist"))
 }
 
 impl Name {

@@ -1,6 +1,7 @@
 //! Positions for errors about names. Plans do not know the text that they came from, so the name is looked up in it.
 
 use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
+use meridian_proto::sqlstate::{AMBIGUOUS_COLUMN, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_TABLE};
 
 use super::tokens::{position_of, tokenize};
 use crate::error::SqlError;
@@ -18,9 +19,9 @@ pub(crate) fn locate(mut error: SqlError, text: &str) -> SqlError {
 
 fn name_in(error: &SqlError) -> Option<&str> {
     match (error.sqlstate.as_str(), error.message.split('"').nth(1)) {
-        ("42P01" | "42702" | "42703", Some(quoted)) => Some(quoted),
-        ("42703", None) => error.message.strip_prefix("column ")?.split(' ').next(),
-        ("42883", _) => error.message.strip_prefix("function ")?.split([' ', '(']).next(),
+        (UNDEFINED_TABLE | AMBIGUOUS_COLUMN | UNDEFINED_COLUMN, Some(quoted)) => Some(quoted),
+        (UNDEFINED_COLUMN, None) => error.message.strip_prefix("column ")?.split(' ').next(),
+        (UNDEFINED_FUNCTION, _) => error.message.strip_prefix("function ")?.split([' ', '(']).next(),
         _ => None,
     }
 }

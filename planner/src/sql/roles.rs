@@ -2,6 +2,7 @@
 
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, SYNTAX_ERROR};
 
 use super::code::routine::RoutineName;
 use super::code::statement::ROUTINE_WORDS;
@@ -220,7 +221,7 @@ fn other_option(cursor: &mut Cursor, word: &str, options: &mut RoleOptions) -> R
         "sysid" => {
             integer(cursor)?;
         }
-        _ => return Err(SqlError::new("42601", format!("unrecognized role option \"{word}\""))),
+        _ => return Err(SqlError::new(SYNTAX_ERROR, format!("unrecognized role option \"{word}\""))),
     }
     Ok(())
 }
@@ -386,7 +387,7 @@ fn privilege(cursor: &mut Cursor) -> Result<Privileges, SqlError> {
     if cursor.peek() == Some(&Token::LParen) {
         return Err(SqlError::unsupported("privileges on single columns are not supported"));
     }
-    let unknown = || SqlError::new("42601", format!("unrecognized privilege type \"{word}\""));
+    let unknown = || SqlError::new(SYNTAX_ERROR, format!("unrecognized privilege type \"{word}\""));
     Privileges::named(&word.to_uppercase()).ok_or_else(unknown)
 }
 
@@ -464,7 +465,7 @@ fn check_kind(privileges: Option<Privileges>, targets: &Targets) -> Result<(), S
         ObjectClass::Database => "database",
         ObjectClass::Routine => "function",
     };
-    Err(SqlError::new("0LP01", format!("invalid privilege type {wrong} for {kind}")))
+    Err(SqlError::new(INVALID_GRANT_OPERATION, format!("invalid privilege type {wrong} for {kind}")))
 }
 
 #[cfg(test)]

@@ -4,6 +4,7 @@ use datafusion::sql::sqlparser::ast::{self, DataType, SequenceOptions};
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::SqlType;
 use meridian_proto::object::Sequence;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
 use super::statement::{CreateObject, Name, NewObject, Statement};
 use super::syntax::parse_expression;
@@ -43,7 +44,10 @@ impl SequenceChange {
         let sequence = with_options(Sequence { max, ..was.clone() }, &options)?;
         let next = self.restart.flatten().unwrap_or(sequence.start);
         if !(sequence.min..=sequence.max).contains(&next) {
-            return Err(SqlError::new("22023", format!("RESTART value ({next}) is outside of the sequence's range")));
+            return Err(SqlError::new(
+                INVALID_PARAMETER_VALUE,
+                format!("RESTART value ({next}) is outside of the sequence's range"),
+            ));
         }
         Ok(Sequence { next: Some(next), ..sequence })
     }
@@ -87,7 +91,12 @@ pub(crate) fn of_type(sql_type: &SqlType) -> Result<Sequence, SqlError> {
         SqlType::Int2 => i16::MAX.into(),
         SqlType::Int4 => i32::MAX.into(),
         SqlType::Int8 => i64::MAX,
-        _ => return Err(SqlError::new("22023", "identity column type must be smallint, integer, or bigint")),
+        _ => {
+            return Err(SqlError::new(
+                INVALID_PARAMETER_VALUE,
+                "identity column type must be smallint, integer, or bigint",
+            ));
+        }
     };
     Ok(Sequence { max, ..Sequence::default() })
 }
@@ -117,7 +126,7 @@ pub(super) fn owner_of(cursor: &mut Cursor) -> Result<Option<(Name, String)>, Sq
         Ok([schema, name]) => Ok(Some((Name { schema: Some(schema), name }, column))),
         Err(parts) => match parts.into_iter().next() {
             Some(name) => Ok(Some((Name { schema: None, name }, column))),
-            None => Err(SqlError::new("42601", "invalid OWNED BY option")
+            None => Err(SqlError::new(SYNTAX_ERROR, "invalid OWNED BY option")
                 .with_hint("Specify OWNED BY table.column or OWNED BY NONE.")),
         },
     }
@@ -164,14 +173,14 @@ pub(super) fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) 
         }
     }
     if sequence.increment == 0 {
-        return Err(SqlError::new("22023", "INCREMENT must not be zero"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "INCREMENT must not be zero"));
     }
     let goes_up = sequence.increment > 0;
     sequence.min = min.unwrap_or(if goes_up { 1 } else { -of_type - 1 });
     sequence.max = max.unwrap_or(if goes_up { of_type } else { -1 });
     if sequence.min >= sequence.max {
         let message = format!("MINVALUE ({}) must be less than MAXVALUE ({})", sequence.min, sequence.max);
-        return Err(SqlError::new("22023", message));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
     }
     sequence.start = start.unwrap_or(if goes_up { sequence.min } else { sequence.max });
     if !(sequence.min..=sequence.max).contains(&sequence.start) {
@@ -181,7 +190,7 @@ pub(super) fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) 
             ("greater", "MAXVALUE", sequence.max)
         };
         let message = format!("START value ({}) cannot be {word} than {end} ({value})", sequence.start);
-        return Err(SqlError::new("22023", message));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
     }
     sequence.next = Some(sequence.start);
     Ok(sequence)
@@ -189,7 +198,9 @@ pub(super) fn with_options(mut sequence: Sequence, options: &[SequenceOptions]) 
 
 fn number(expr: &ast::Expr) -> Result<i64, SqlError> {
     let text = expr.to_string();
-    text.replace(' ', "").parse().map_err(|_| SqlError::new("42601", format!("syntax error at or near \"{text}\"")))
+    text.replace(' ', "")
+        .parse()
+        .map_err(|_| SqlError::new(SYNTAX_ERROR, format!("syntax error at or near \"{text}\"")))
 }
 
 fn value(cursor: &mut Cursor) -> Result<ast::Expr, SqlError> {

@@ -11,6 +11,7 @@ use datafusion::logical_expr::{Expr, ExprSchemable};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use meridian_client::cluster::split::date_time;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 use meridian_proto::{SqlType, TimeUs};
 
 use super::calls::no_such_function;
@@ -107,9 +108,8 @@ impl Planning<'_> {
             _ if self.is_time_for(&arg, time)? => arg.cast_to(&time.arrow(), &DFSchema::empty())?,
             _ => {
                 let message = format!("invalid time argument type \"{}\"", type_of(&arg)?);
-                return Err(
-                    SqlError::new("22023", message).with_hint(format!("Try casting the argument to \"{time}\"."))
-                );
+                return Err(SqlError::new(INVALID_PARAMETER_VALUE, message)
+                    .with_hint(format!("Try casting the argument to \"{time}\".")));
             }
         };
         Ok(match self.constant(arg)? {
@@ -118,7 +118,7 @@ impl Planning<'_> {
             ScalarValue::Int16(value) => value.map(|value| TimeUs(value.into())),
             ScalarValue::Int32(value) => value.map(|value| TimeUs(value.into())),
             ScalarValue::Int64(value) => value.map(TimeUs),
-            other => return Err(SqlError::new("XX000", format!("a time bound of type {}", other.data_type()))),
+            other => return Err(SqlError::new(INTERNAL_ERROR, format!("a time bound of type {}", other.data_type()))),
         })
     }
 

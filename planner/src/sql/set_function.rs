@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
 use datafusion::scalar::ScalarValue;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::{SqlType, TimeUs};
 
 use super::environment::Environment;
@@ -84,11 +85,11 @@ impl SetCall {
         self.is_by_creation = of_creation != (None, None);
         if self.is_by_creation && of_rows != (None, None) {
             let message = "cannot specify older_than or newer_than together with created_before or created_after";
-            return Err(SqlError::new("22023", message));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
         }
         (self.older_than, self.newer_than) = if self.is_by_creation { of_creation } else { of_rows };
         if self.older_than.zip(self.newer_than).is_some_and(|(older, newer)| older <= newer) {
-            return Err(SqlError::new("22023", "invalid time range")
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid time range")
                 .with_hint("The start of the time range must be before the end."));
         }
         Ok(())

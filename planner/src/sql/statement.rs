@@ -9,6 +9,7 @@ use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::constraint::Generated;
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::INVALID_NAME;
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ColumnId, SqlType};
 
@@ -225,7 +226,7 @@ pub struct Name {
 impl Name {
     /// Reads a `regclass`: `name` or `schema.name`, in lower case unless quoted.
     pub(crate) fn parse(text: &str) -> Result<Self, SqlError> {
-        let invalid = || SqlError::new("42602", format!("invalid name syntax: \"{text}\""));
+        let invalid = || SqlError::new(INVALID_NAME, format!("invalid name syntax: \"{text}\""));
         let tokens = tokenize(text).map_err(|_| invalid())?;
         let mut cursor = Cursor::new(text, &tokens);
         let (schema, name) = cursor.qualified().map_err(|_| invalid())?;

@@ -6,6 +6,7 @@ use datafusion::sql::sqlparser::ast;
 use datafusion::sql::sqlparser::keywords::Keyword;
 use datafusion::sql::sqlparser::parser::{Parser, ParserError};
 use datafusion::sql::sqlparser::tokenizer::{Location, Token, TokenWithSpan};
+use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 
 use super::dialect::Postgres;
 use super::spellings::respelled;
@@ -55,7 +56,7 @@ pub(super) fn parse_sql(text: &str, tokens: &[TokenWithSpan]) -> Result<ast::Sta
 pub(super) fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserError) -> SqlError {
     let message = match error {
         ParserError::RecursionLimitExceeded => {
-            return SqlError::new("54001", "stack depth limit exceeded")
+            return SqlError::new(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
                 .with_hint(format!("Statements may nest at most {RECURSION_MAX} levels deep, and some forms fewer."));
         }
         ParserError::TokenizerError(message) | ParserError::ParserError(message) => message,
@@ -64,7 +65,7 @@ pub(super) fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserE
         return if message.contains("found: EOF") {
             syntax_error(text, None)
         } else {
-            SqlError::new("42601", message.trim_start_matches("sql parser error: ").to_owned())
+            SqlError::new(SYNTAX_ERROR, message.trim_start_matches("sql parser error: ").to_owned())
         };
     };
     match tokens.iter().find(|token| token.span.start == location) {
@@ -73,7 +74,7 @@ pub(super) fn parser_error(text: &str, tokens: &[TokenWithSpan], error: &ParserE
                 .with_hint("Combine a frame before the current row with one after it.")
         }
         Some(token) => syntax_error(text, Some(token)),
-        None => SqlError::new("42601", message.clone()).with_position(position_of(text, location)),
+        None => SqlError::new(SYNTAX_ERROR, message.clone()).with_position(position_of(text, location)),
     }
 }
 

@@ -7,6 +7,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::{Dimension, Division, Table};
 use meridian_proto::compression::OrderBy;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::US_PER_DAY;
 
 use super::alter::{Definition, boolean, column_list, definitions, value};
@@ -164,5 +165,5 @@ fn literal(text: &str) -> String {
 }
 
 fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new("22023", message)
+    SqlError::new(INVALID_PARAMETER_VALUE, message)
 }

@@ -3,6 +3,7 @@
 
 use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
 use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan, Tokenizer, TokenizerError};
+use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 
 use crate::error::SqlError;
 use crate::supervision::{checkpoint, checkpoint_before};
@@ -29,7 +30,7 @@ pub(crate) fn tokenize(text: &str) -> Result<Vec<TokenWithSpan>, SqlError> {
     if let Some(token) = tokens.iter().find(|token| is_hexadecimal_number(text, token)) {
         let number = slice(text, token, token);
         let message = format!("trailing junk after numeric literal at or near \"{number}\"");
-        return Err(SqlError::new("42601", message).with_position(position_of(text, token.span.start)));
+        return Err(SqlError::new(SYNTAX_ERROR, message).with_position(position_of(text, token.span.start)));
     }
     if tokens.iter().any(|token| sign_at_end(&token.token).is_some()) {
         tokens = tokens.into_iter().flat_map(apart).collect();
@@ -107,7 +108,7 @@ fn check_depth(tokens: &[TokenWithSpan]) -> Result<(), SqlError> {
 }
 
 fn too_complex(detail: String) -> SqlError {
-    SqlError::new("54001", "statement is too complex").with_detail(detail)
+    SqlError::new(STATEMENT_TOO_COMPLEX, "statement is too complex").with_detail(detail)
 }
 
 /// Numbers of operators since the last parenthesis or comma.
@@ -178,12 +179,11 @@ pub(crate) fn syntax_error(text: &str, token: Option<&TokenWithSpan>) -> SqlErro
     match token.filter(|token| token.token != Token::EOF) {
         Some(token) => {
             let near = slice(text, token, token);
-            SqlError::new("42601", format!("syntax error at or near \"{near}\""))
+            SqlError::new(SYNTAX_ERROR, format!("syntax error at or near \"{near}\""))
                 .with_position(position_of(text, token.span.start))
         }
-        None => {
-            SqlError::new("42601", "syntax error at end of input").with_position(text.trim_end().chars().count() + 1)
-        }
+        None => SqlError::new(SYNTAX_ERROR, "syntax error at end of input")
+            .with_position(text.trim_end().chars().count() + 1),
     }
 }
 
@@ -198,10 +198,11 @@ fn tokenizer_error(text: &str, error: &TokenizerError) -> SqlError {
     } else if message.contains("string literal") {
         "unterminated quoted string"
     } else {
-        return SqlError::new("42601", error.message.clone()).with_position(position_of(text, error.location));
+        return SqlError::new(SYNTAX_ERROR, error.message.clone()).with_position(position_of(text, error.location));
     };
     let near = &text[offset_of(text, error.location).min(text.len())..];
-    SqlError::new("42601", format!("{what} at or near \"{near}\"")).with_position(position_of(text, error.location))
+    SqlError::new(SYNTAX_ERROR, format!("{what} at or near \"{near}\""))
+        .with_position(position_of(text, error.location))
 }
 
 /// Reads the tokens of one statement in order.

@@ -6,6 +6,7 @@ use arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, TimezoneInfo};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{DIGITS_MAX, Fields, Modifier};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT};
 
 use crate::error::SqlError;
 
@@ -87,7 +88,7 @@ fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {
 
 pub(crate) fn unknown(name: &str) -> SqlError {
     let name = name.to_ascii_lowercase();
-    SqlError::new("42704", format!("type \"{}\" does not exist", name.trim_matches('"')))
+    SqlError::new(UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.trim_matches('"')))
 }
 
 fn float(precision: ExactNumberInfo) -> Result<SqlType, SqlError> {
@@ -95,8 +96,10 @@ fn float(precision: ExactNumberInfo) -> Result<SqlType, SqlError> {
         ExactNumberInfo::None => Ok(SqlType::Float8),
         ExactNumberInfo::Precision(1..=24) => Ok(SqlType::Float4),
         ExactNumberInfo::Precision(25..=53) => Ok(SqlType::Float8),
-        ExactNumberInfo::Precision(0) => Err(SqlError::new("22023", "precision for type float must be at least 1 bit")),
-        _ => Err(SqlError::new("22023", "precision for type float must be less than 54 bits")),
+        ExactNumberInfo::Precision(0) => {
+            Err(SqlError::new(INVALID_PARAMETER_VALUE, "precision for type float must be at least 1 bit"))
+        }
+        _ => Err(SqlError::new(INVALID_PARAMETER_VALUE, "precision for type float must be less than 54 bits")),
     }
 }
 
@@ -108,7 +111,7 @@ fn numeric(limits: ExactNumberInfo) -> Result<SqlType, SqlError> {
     };
     if !(1..=1000).contains(&precision) {
         let message = format!("NUMERIC precision {precision} must be between 1 and 1000");
-        return Err(SqlError::new("22023", message));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
     }
     if precision > NUMERIC_DIGITS_MAX {
         return Err(SqlError::unsupported(format!(
@@ -127,10 +130,10 @@ fn character_length(length: Option<CharacterLength>) -> Result<Option<u32>, SqlE
     match length {
         None => Ok(None),
         Some(CharacterLength::IntegerLength { length: 0, .. }) => {
-            Err(SqlError::new("22023", "length for type varchar must be at least 1"))
+            Err(SqlError::new(INVALID_PARAMETER_VALUE, "length for type varchar must be at least 1"))
         }
         Some(CharacterLength::IntegerLength { length, .. }) if length <= VARCHAR_LENGTH_MAX => Ok(Some(length as u32)),
-        Some(_) => Err(SqlError::new("22023", "length for type varchar cannot exceed 10485760")),
+        Some(_) => Err(SqlError::new(INVALID_PARAMETER_VALUE, "length for type varchar cannot exceed 10485760")),
     }
 }
 
@@ -154,7 +157,7 @@ fn kept_digits(digits: u64) -> u8 {
 }
 
 fn interval_fields(name: &str) -> Result<Fields, SqlError> {
-    Fields::parse(name).ok_or_else(|| SqlError::new("42601", format!("syntax error at or near \"{name}\"")))
+    Fields::parse(name).ok_or_else(|| SqlError::new(SYNTAX_ERROR, format!("syntax error at or near \"{name}\"")))
 }
 
 /// The field that a cast to this type produces.

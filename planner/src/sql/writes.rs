@@ -6,6 +6,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 
 use datafusion::sql::sqlparser::ast::{self, VisitMut};
+use meridian_proto::sqlstate::SYNTAX_ERROR;
 
 use super::change::{self, Change, Target, all_of, has_query, is_default, numbered_items, select};
 use super::ddl::{identifier, object_name};
@@ -252,7 +253,7 @@ fn merge(mut parsed: ast::Merge, with: Option<ast::With>) -> Result<Merge, SqlEr
         }
         let left = &mut left[usize::from(clause.clause_kind == ast::MergeClauseKind::Matched)];
         let unreachable =
-            || SqlError::new("42601", "unreachable WHEN clause specified after unconditional WHEN clause");
+            || SqlError::new(SYNTAX_ERROR, "unreachable WHEN clause specified after unconditional WHEN clause");
         let conditions = left.take().ok_or_else(unreachable)?;
         let selection = all_of(conditions.iter().chain(&clause.predicate).cloned());
         *left = clause
@@ -308,5 +309,5 @@ fn column_names(names: &[ast::ObjectName]) -> Result<Vec<String>, SqlError> {
 }
 
 fn foreign_syntax() -> SqlError {
-    SqlError::new("42601", "syntax error: PostgreSQL 15 does not have this form of the statement")
+    SqlError::new(SYNTAX_ERROR, "syntax error: PostgreSQL 15 does not have this form of the statement")
 }

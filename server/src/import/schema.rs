@@ -1,5 +1,6 @@
 //! Runs the statements of a plan on the target, each once over all runs of an import.
 
+use meridian_proto::sqlstate::LOCK_NOT_AVAILABLE;
 use tokio_postgres::{Client, Error};
 
 use super::connection::{Tried, reason};
@@ -8,7 +9,7 @@ use super::plan::Step;
 use crate::failure::Failure;
 
 /// Classes of SQLSTATEs that depend on the moment, not on the statement. They end the run, which can be resumed.
-const PASSING: [&str; 6] = ["08", "40", "53", "55P03", "57", "58"];
+const PASSING: [&str; 6] = ["08", "40", "53", LOCK_NOT_AVAILABLE, "57", "58"];
 
 /// A statement that the target does not take.
 pub struct Refused<'a> {

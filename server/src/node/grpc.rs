@@ -12,6 +12,7 @@ use meridian_client::cluster::channel::{CONNECTION_WINDOW_BYTES, STREAM_WINDOW_B
 use meridian_client::cluster::credentials::Credentials;
 use meridian_client::cluster::subject::Subject;
 use meridian_proto::Refusal;
+use meridian_proto::sqlstate::INVALID_AUTHORIZATION_SPECIFICATION;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tonic::body::Body;
@@ -96,7 +97,8 @@ impl Service<http::Request<Body>> for Guarded {
 
     fn call(&mut self, request: http::Request<Body>) -> Answer {
         let caller = request.extensions().get::<Arc<Subject>>();
-        let caller = caller.ok_or_else(|| Refusal::catalog("28000", "the caller has no certificate"));
+        let caller = caller
+            .ok_or_else(|| Refusal::catalog(INVALID_AUTHORIZATION_SPECIFICATION, "the caller has no certificate"));
         match caller.and_then(|caller| caller.check_call(&self.cluster, request.uri().path())) {
             Ok(()) => self.services.call(request),
             Err(refusal) => {

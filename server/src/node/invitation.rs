@@ -4,6 +4,7 @@ use std::io::Write;
 use std::sync::{Mutex, PoisonError};
 
 use meridian_datanode::identity;
+use meridian_proto::sqlstate::{DATA_NODE_ASSIGNMENT_ALREADY_EXISTS, INVALID_PARAMETER_VALUE};
 use meridian_proto::wire::newcomer_server::{Newcomer, NewcomerServer};
 use meridian_proto::{Refusal, wire};
 use tokio::sync::oneshot;
@@ -51,12 +52,19 @@ impl Newcomer for Waiting {
     async fn invite(&self, request: Request<wire::Invitation>) -> Result<Response<wire::Done>, Status> {
         let invitation = request.into_inner();
         if !self.name.is_empty() && self.name != invitation.name {
-            return Err(Refusal::catalog("22023", format!("the data node was started as \"{}\"", self.name)).into());
+            return Err(Refusal::catalog(
+                INVALID_PARAMETER_VALUE,
+                format!("the data node was started as \"{}\"", self.name),
+            )
+            .into());
         }
         let sender = self.sender.lock().unwrap_or_else(PoisonError::into_inner).take();
         match sender.map(|sender| sender.send(invitation)) {
             Some(Ok(())) => Ok(Response::new(wire::Done {})),
-            _ => Err(Refusal::catalog("TS171", "the data node belongs to a cluster already").into()),
+            _ => {
+                Err(Refusal::catalog(DATA_NODE_ASSIGNMENT_ALREADY_EXISTS, "the data node belongs to a cluster already")
+                    .into())
+            }
         }
     }
 }

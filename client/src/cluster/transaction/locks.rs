@@ -8,6 +8,7 @@ use std::time::Duration;
 use arrow::array::RecordBatch;
 use futures::future::join_all;
 use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE};
 use meridian_proto::{CatalogVersion, ChunkId, CommandId, NodeId, Refusal, TransactionId, Ts, WIRE_VERSION, wire};
 use tokio::time::Instant;
 use tracing::debug;
@@ -126,7 +127,7 @@ impl Transaction {
             let asked = self.inner.ask_for_lock(chunk, request);
             let answer = tokio::select! {
                 response = asked => response,
-                () = self.inner.deadlock(self.id) => return Err(refused("40P01", "deadlock detected")),
+                () = self.inner.deadlock(self.id) => return Err(refused(DEADLOCK_DETECTED, "deadlock detected")),
             };
             if let Err(lost @ Refusal::Aborted(_)) = &answer {
                 self.failed = Some(lost.clone());
@@ -143,7 +144,7 @@ impl Transaction {
             match wait {
                 LockWait::No => return Ok(response),
                 LockWait::AtMost(most) if started.elapsed() >= most => {
-                    return Err(refused("55P03", "canceling statement due to lock timeout"));
+                    return Err(refused(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout"));
                 }
                 _ => {}
             }

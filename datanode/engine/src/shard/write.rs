@@ -7,6 +7,7 @@ use arrow::compute::{max, min};
 use meridian_proto::Refusal;
 use meridian_proto::row_hash::numbers_of_times;
 use meridian_proto::rows::decode_rows;
+use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 
 use super::Shard;
 use super::chunk::{Chunk, ChunkState};
@@ -47,7 +48,7 @@ impl<D: Disk> Shard<D> {
         if is_new {
             if write.rows.len() > WRITE_BYTES_MAX {
                 let message = format!("a row of {} bytes is too long, {WRITE_BYTES_MAX} are allowed", write.rows.len());
-                return Err(Refusal::Statement { sqlstate: "54000".to_owned(), message });
+                return Err(Refusal::Statement { sqlstate: PROGRAM_LIMIT_EXCEEDED.to_owned(), message });
             }
             if inner.is_read_only() {
                 return Err(read_only());

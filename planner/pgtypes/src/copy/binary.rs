@@ -2,9 +2,11 @@
 //! row has a count of fields (`i16`), and each field has its length (`i32`, -1 for NULL) and its bytes. A count of -1
 //! ends the data.
 
+use meridian_proto::sqlstate::{BAD_COPY_FILE_FORMAT, PROGRAM_LIMIT_EXCEEDED};
+
 use super::error::CopyError;
 use super::rows::{ROW_BYTES_MAX, ROW_MIB_MAX, Rows};
-use crate::error::{BAD_COPY_FILE, TOO_LARGE, ValueError};
+use crate::error::ValueError;
 
 pub(super) const SIGNATURE: &[u8; 11] = b"PGCOPY\n\xff\r\n\0";
 /// Flag for rows that begin with an OID. PostgreSQL 12 removed them.
@@ -58,7 +60,7 @@ impl BinaryReader {
             State::Header => Err(self.bad("invalid COPY file header (wrong length)")),
             State::Rows if rest.len() >= 2 => {
                 self.line += 1;
-                let error = ValueError::new(BAD_COPY_FILE, "unexpected EOF in COPY data");
+                let error = ValueError::new(BAD_COPY_FILE_FORMAT, "unexpected EOF in COPY data");
                 Err(self.bad_value(error, cut_column(rest, rows)))
             }
             State::Rows | State::Ended => Ok(()),
@@ -67,7 +69,7 @@ impl BinaryReader {
 
     #[cold]
     fn bad(&self, message: impl Into<String>) -> CopyError {
-        let mut error = CopyError::at_line(ValueError::new(BAD_COPY_FILE, message), self.line);
+        let mut error = CopyError::at_line(ValueError::new(BAD_COPY_FILE_FORMAT, message), self.line);
         error.is_binary = true;
         error
     }
@@ -130,7 +132,7 @@ impl BinaryReader {
             let Some(length) = int32(data, end) else { return MORE };
             if length < -1 {
                 self.line += 1;
-                return Err(self.bad_value(ValueError::new(BAD_COPY_FILE, "invalid field size"), &column.name));
+                return Err(self.bad_value(ValueError::new(BAD_COPY_FILE_FORMAT, "invalid field size"), &column.name));
             }
             end += 4 + usize::try_from(length).unwrap_or(0);
             if end > ROW_BYTES_MAX {
@@ -151,7 +153,7 @@ impl BinaryReader {
 }
 
 pub(super) fn row_too_long() -> ValueError {
-    ValueError::new(TOO_LARGE, format!("row of COPY data is longer than {ROW_MIB_MAX} MiB"))
+    ValueError::new(PROGRAM_LIMIT_EXCEEDED, format!("row of COPY data is longer than {ROW_MIB_MAX} MiB"))
 }
 
 /// The column whose field is cut off by the end of the data.

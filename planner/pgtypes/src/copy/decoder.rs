@@ -3,6 +3,7 @@
 use arrow::array::RecordBatch;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 
 use super::binary::{BinaryReader, row_too_long};
 use super::error::CopyError;
@@ -12,7 +13,7 @@ use super::lines::{Found, LineScanner};
 use super::options::{CopyFormat, CopyHeader, CopyOptions};
 use super::rows::{ROW_BYTES_MAX, Rows};
 use crate::encoding::Encoding;
-use crate::error::{BAD_COPY_FILE, ValueError};
+use crate::error::ValueError;
 use crate::format::Format;
 use crate::types::string;
 
@@ -264,12 +265,14 @@ impl LineReader {
     fn wrong_count(&self, row: &str, rows: &mut Rows) -> Result<(), CopyError> {
         let count = self.fields.len();
         let Some(missing) = rows.columns.get(count).map(|column| column.name.clone()) else {
-            return Err(self.in_line(ValueError::new(BAD_COPY_FILE, "extra data after last expected column"), row));
+            return Err(
+                self.in_line(ValueError::new(BAD_COPY_FILE_FORMAT, "extra data after last expected column"), row)
+            );
         };
         for place in 0..count {
             self.convert(place, row, rows)?;
         }
-        Err(self.in_line(ValueError::new(BAD_COPY_FILE, format!("missing data for column \"{missing}\"")), row))
+        Err(self.in_line(ValueError::new(BAD_COPY_FILE_FORMAT, format!("missing data for column \"{missing}\"")), row))
     }
 
     #[cold]
@@ -288,7 +291,7 @@ impl LineReader {
         let (given, wanted) = (self.fields.len(), rows.columns.len());
         if given != wanted {
             let message = format!("wrong number of fields in header line: got {given}, expected {wanted}");
-            return Err(ValueError::new(BAD_COPY_FILE, message));
+            return Err(ValueError::new(BAD_COPY_FILE_FORMAT, message));
         }
         for (place, column) in rows.columns.iter().enumerate() {
             let name = self.fields.get(place, row, &self.options.null);
@@ -301,7 +304,7 @@ impl LineReader {
             };
             let message =
                 format!("column name mismatch in header line field {}: {got}, expected \"{}\"", place + 1, column.name);
-            return Err(ValueError::new(BAD_COPY_FILE, message));
+            return Err(ValueError::new(BAD_COPY_FILE_FORMAT, message));
         }
         Ok(())
     }

@@ -1,7 +1,9 @@
 //! Splits a row of text or csv data into its fields.
 
+use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
+
 use super::options::{CopyFormat, CopyOptions};
-use crate::error::{BAD_COPY_FILE, ValueError};
+use crate::error::ValueError;
 use crate::types::string;
 use crate::types::uuid::digit;
 
@@ -89,7 +91,7 @@ impl Fields {
         let mut place = start;
         loop {
             let Some(offset) = memchr::memchr2(quote, escape, &bytes[place..]) else {
-                return Err(ValueError::new(BAD_COPY_FILE, "unterminated CSV quoted field"));
+                return Err(ValueError::new(BAD_COPY_FILE_FORMAT, "unterminated CSV quoted field"));
             };
             self.texts.push_str(&row[place..place + offset]);
             place += offset;

@@ -1,11 +1,12 @@
 //! Hints for refused COPY data, which guess what is wrong with the file. Spreadsheets and Windows write files that COPY
 //! reads only with other options, or not at all. The error messages themselves are PostgreSQL's.
 
+use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
+
 use super::error::CopyError;
 use super::options::{CopyFormat, CopyHeader, CopyOptions};
 use super::rows::Rows;
 use crate::encoding::UTF16_HINT;
-use crate::error::NOT_IN_REPERTOIRE;
 
 const BYTE_ORDER_MARK: &str = "\u{feff}";
 /// Usual separators, with their form in an option.
@@ -17,7 +18,7 @@ pub(super) fn explain(error: &mut CopyError, line: &[u8], options: &CopyOptions,
     if error.hint.is_some() {
         return;
     }
-    error.hint = if error.sqlstate == NOT_IN_REPERTOIRE {
+    error.hint = if error.sqlstate == CHARACTER_NOT_IN_REPERTOIRE {
         of_bytes(line).map(str::to_owned)
     } else {
         let text = String::from_utf8_lossy(line);

@@ -1,9 +1,10 @@
 //! Finds the ends of the rows in text and csv data.
 
 use memchr::memchr3;
+use meridian_proto::sqlstate::BAD_COPY_FILE_FORMAT;
 
 use super::options::{CopyFormat, CopyOptions};
-use crate::error::{BAD_COPY_FILE, ValueError};
+use crate::error::ValueError;
 
 /// The result of a search at the start of the data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -209,10 +210,10 @@ impl LineScanner {
     #[cold]
     fn stray(&self, what: &str, escape: &str) -> ValueError {
         if self.is_csv {
-            ValueError::new(BAD_COPY_FILE, format!("unquoted {what} found in data"))
+            ValueError::new(BAD_COPY_FILE_FORMAT, format!("unquoted {what} found in data"))
                 .with_hint(format!("Use quoted CSV field to represent {what}."))
         } else {
-            ValueError::new(BAD_COPY_FILE, format!("literal {what} found in data"))
+            ValueError::new(BAD_COPY_FILE_FORMAT, format!("literal {what} found in data"))
                 .with_hint(format!("Use \"{escape}\" to represent {what}."))
         }
     }
@@ -276,6 +277,6 @@ impl MarkerFault {
             Self::Corrupt => "end-of-copy marker corrupt",
             Self::OtherNewline => "end-of-copy marker does not match previous newline style",
         };
-        ValueError::new(BAD_COPY_FILE, message)
+        ValueError::new(BAD_COPY_FILE_FORMAT, message)
     }
 }

@@ -1,7 +1,11 @@
 //! The options of a COPY statement.
 
+use meridian_proto::sqlstate::{
+    FEATURE_NOT_SUPPORTED, INVALID_COLUMN_REFERENCE, INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_COLUMN,
+};
+
 use crate::encoding::Encoding;
-use crate::error::{INVALID_PARAMETER, NOT_SUPPORTED, ValueError};
+use crate::error::ValueError;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum CopyFormat {
@@ -92,16 +96,12 @@ impl Default for CopyOptions {
     }
 }
 
-const SYNTAX: &str = "42601";
-const UNDEFINED_COLUMN: &str = "42703";
-const INVALID_COLUMN_REFERENCE: &str = "42P10";
-
 fn unsupported(message: impl Into<String>) -> ValueError {
-    ValueError::new(NOT_SUPPORTED, message)
+    ValueError::new(FEATURE_NOT_SUPPORTED, message)
 }
 
 fn invalid(message: impl Into<String>) -> ValueError {
-    ValueError::new(INVALID_PARAMETER, message)
+    ValueError::new(INVALID_PARAMETER_VALUE, message)
 }
 
 impl CopyOptions {
@@ -129,10 +129,10 @@ impl CopyOptions {
         let mut options = Self::of_format(given.format.unwrap_or_default());
         let is_binary = options.format == CopyFormat::Binary;
         if is_binary && given.delimiter.is_some() {
-            return Err(ValueError::new(SYNTAX, "cannot specify DELIMITER in BINARY mode"));
+            return Err(ValueError::new(SYNTAX_ERROR, "cannot specify DELIMITER in BINARY mode"));
         }
         if is_binary && given.null.is_some() {
-            return Err(ValueError::new(SYNTAX, "cannot specify NULL in BINARY mode"));
+            return Err(ValueError::new(SYNTAX_ERROR, "cannot specify NULL in BINARY mode"));
         }
         if let Some(delimiter) = given.delimiter {
             options.delimiter = one_byte(&delimiter, "COPY delimiter must be a single one-byte character")?;
@@ -260,7 +260,7 @@ impl Given {
         let mut names: Vec<&str> = Vec::new();
         for (name, value) in list {
             if names.contains(&name.as_str()) {
-                return Err(ValueError::new(SYNTAX, "conflicting or redundant options"));
+                return Err(ValueError::new(SYNTAX_ERROR, "conflicting or redundant options"));
             }
             names.push(name);
             given.read_option(name, value)?;
@@ -282,7 +282,7 @@ impl Given {
             "encoding" => self.encoding = Some(encoding(&text(name, value)?)?),
             // FREEZE is only a performance hint, which pgbench uses. It has no effect here.
             "freeze" => drop(boolean(name, value)?),
-            _ => return Err(ValueError::new(SYNTAX, format!("option \"{name}\" not recognized"))),
+            _ => return Err(ValueError::new(SYNTAX_ERROR, format!("option \"{name}\" not recognized"))),
         }
         Ok(())
     }
@@ -291,7 +291,7 @@ impl Given {
 fn text(name: &str, value: &CopyOptionValue) -> Result<String, ValueError> {
     match value {
         CopyOptionValue::Text(text) => Ok(text.clone()),
-        _ => Err(ValueError::new(SYNTAX, format!("{name} requires a parameter"))),
+        _ => Err(ValueError::new(SYNTAX_ERROR, format!("{name} requires a parameter"))),
     }
 }
 
@@ -311,12 +311,12 @@ fn header(value: &CopyOptionValue) -> Result<CopyHeader, ValueError> {
         return Ok(CopyHeader::Match);
     }
     let is_present = boolean("header", value)
-        .map_err(|_| ValueError::new(SYNTAX, "header requires a Boolean value or \"match\""))?;
+        .map_err(|_| ValueError::new(SYNTAX_ERROR, "header requires a Boolean value or \"match\""))?;
     Ok(if is_present { CopyHeader::Present } else { CopyHeader::None })
 }
 
 fn boolean(name: &str, value: &CopyOptionValue) -> Result<bool, ValueError> {
-    let refused = || ValueError::new(SYNTAX, format!("{name} requires a Boolean value"));
+    let refused = || ValueError::new(SYNTAX_ERROR, format!("{name} requires a Boolean value"));
     match value {
         CopyOptionValue::None => Ok(true),
         CopyOptionValue::Text(text) => match text.to_ascii_lowercase().as_str() {

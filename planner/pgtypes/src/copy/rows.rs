@@ -7,6 +7,7 @@ use arrow::array::{RecordBatch, RecordBatchOptions};
 use arrow::datatypes::{Schema, SchemaRef};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::options::CopyOptions;
 use crate::builder::ColumnBuilder;
@@ -113,7 +114,7 @@ impl Rows {
         let options = RecordBatchOptions::new().with_row_count(Some(self.row_count));
         let batch = RecordBatch::try_new_with_options(Arc::clone(&self.schema), arrays, &options);
         // Builders and schema are made from the same types, so this fails only because of a bug.
-        self.finished.push_back(batch.map_err(|error| ValueError::new("XX000", error.to_string()))?);
+        self.finished.push_back(batch.map_err(|error| ValueError::new(INTERNAL_ERROR, error.to_string()))?);
         self.row_count = 0;
         self.byte_count = 0;
         Ok(())

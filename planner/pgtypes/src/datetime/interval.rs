@@ -4,6 +4,7 @@
 //! The tokens are read from last to first, so that a number's unit is known before the number.
 
 use arrow::datatypes::IntervalMonthDayNano;
+use meridian_proto::sqlstate::DATETIME_FIELD_OVERFLOW;
 
 use super::fields::Clock;
 use super::interval_parts::Parts;
@@ -11,7 +12,7 @@ use super::tokens::{self, Kind, Token};
 use super::words::{self, Unit};
 use super::{Fault, iso_interval};
 use crate::calendar::{US_PER_HOUR, US_PER_MINUTE, US_PER_SECOND};
-use crate::error::{DATETIME_OVERFLOW, ValueError};
+use crate::error::ValueError;
 
 /// Reads an interval literal.
 pub fn parse_interval(text: &str) -> Result<IntervalMonthDayNano, ValueError> {
@@ -21,7 +22,7 @@ pub fn parse_interval(text: &str) -> Result<IntervalMonthDayNano, ValueError> {
         result = iso_interval::decode(text);
     }
     let parts = result.map_err(|fault| fault.into_error("interval", input))?;
-    parts.finish().ok_or_else(|| ValueError::new(DATETIME_OVERFLOW, "interval out of range"))
+    parts.finish().ok_or_else(|| ValueError::new(DATETIME_FIELD_OVERFLOW, "interval out of range"))
 }
 
 /// The bit of a unit, for noting which units were given. None may occur twice.

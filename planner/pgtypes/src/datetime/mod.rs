@@ -22,7 +22,12 @@ pub(crate) use read::{parse_date, parse_time, parse_timestamp, parse_timestamptz
 pub(crate) use write::{RecentHour, interval_us, write_date, write_interval, write_timestamp, write_timestamptz};
 pub(crate) use written_parts::write_time;
 
-use crate::error::{DATETIME_OVERFLOW, INTERVAL_OVERFLOW, INVALID_DATETIME, ValueError, ZONE_DISPLACEMENT, lossy};
+use meridian_proto::sqlstate::{
+    DATETIME_FIELD_OVERFLOW, INTERVAL_FIELD_OVERFLOW, INVALID_DATETIME_FORMAT, INVALID_PARAMETER_VALUE,
+    INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+};
+
+use crate::error::{ValueError, lossy};
 
 /// Why a literal is refused. With the type and the literal it becomes a [`ValueError`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,21 +46,23 @@ impl Fault {
         let input = lossy(input);
         let overflow = |code| ValueError::new(code, format!("date/time field value out of range: \"{input}\""));
         match self {
-            Self::Syntax => {
-                ValueError::new(INVALID_DATETIME, format!("invalid input syntax for type {type_name}: \"{input}\""))
-            }
+            Self::Syntax => ValueError::new(
+                INVALID_DATETIME_FORMAT,
+                format!("invalid input syntax for type {type_name}: \"{input}\""),
+            ),
             Self::Overflow if type_name == "interval" => {
-                ValueError::new(INTERVAL_OVERFLOW, format!("interval field value out of range: \"{input}\""))
+                ValueError::new(INTERVAL_FIELD_OVERFLOW, format!("interval field value out of range: \"{input}\""))
             }
-            Self::Overflow => overflow(DATETIME_OVERFLOW),
+            Self::Overflow => overflow(DATETIME_FIELD_OVERFLOW),
             Self::MonthOrDay => {
-                overflow(DATETIME_OVERFLOW).with_hint("Perhaps you need a different \"datestyle\" setting.")
+                overflow(DATETIME_FIELD_OVERFLOW).with_hint("Perhaps you need a different \"datestyle\" setting.")
             }
-            Self::Displacement => {
-                ValueError::new(ZONE_DISPLACEMENT, format!("time zone displacement out of range: \"{input}\""))
-            }
+            Self::Displacement => ValueError::new(
+                INVALID_TIME_ZONE_DISPLACEMENT_VALUE,
+                format!("time zone displacement out of range: \"{input}\""),
+            ),
             Self::Zone(name) => {
-                ValueError::new(crate::error::INVALID_PARAMETER, format!("time zone \"{name}\" not recognized"))
+                ValueError::new(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized"))
             }
         }
     }

@@ -7,8 +7,9 @@ use crate::calendar::{
     DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_INFINITY, TIMESTAMP_MAX_US, TIMESTAMP_MIN_US,
     TIMESTAMP_NEG_INFINITY, US_PER_SECOND,
 };
-use crate::error::{DATETIME_OVERFLOW, ValueError, lossy};
+use crate::error::{ValueError, lossy};
 use crate::format::Format;
+use meridian_proto::sqlstate::DATETIME_FIELD_OVERFLOW;
 use meridian_proto::time::US_PER_DAY;
 
 /// Parses a timestamptz, in microseconds since 1970 in UTC.
@@ -71,8 +72,9 @@ fn local_us(fields: &Fields, input: &[u8]) -> Result<i64, ValueError> {
 }
 
 fn in_range(us: Option<i64>, input: &[u8]) -> Result<i64, ValueError> {
-    us.filter(|us| (TIMESTAMP_MIN_US..=TIMESTAMP_MAX_US).contains(us))
-        .ok_or_else(|| ValueError::new(DATETIME_OVERFLOW, format!("timestamp out of range: \"{}\"", lossy(input))))
+    us.filter(|us| (TIMESTAMP_MIN_US..=TIMESTAMP_MAX_US).contains(us)).ok_or_else(|| {
+        ValueError::new(DATETIME_FIELD_OVERFLOW, format!("timestamp out of range: \"{}\"", lossy(input)))
+    })
 }
 
 /// Parses a date, in days since 1970. A time in the literal is ignored.
@@ -89,7 +91,7 @@ pub(crate) fn parse_date(input: &[u8], format: &Format, cache: &mut DayCache) ->
     }
     let days = fields.days();
     let days = i32::try_from(days).ok().filter(|_| (DAYS_MIN..=DATE_DAYS_MAX).contains(&days));
-    days.ok_or_else(|| ValueError::new(DATETIME_OVERFLOW, format!("date out of range: \"{}\"", lossy(input))))
+    days.ok_or_else(|| ValueError::new(DATETIME_FIELD_OVERFLOW, format!("date out of range: \"{}\"", lossy(input))))
 }
 
 /// Parses a time, in microseconds since midnight, up to and including 24:00. A zone in the literal is ignored.

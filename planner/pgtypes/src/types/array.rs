@@ -1,8 +1,12 @@
 //! Arrays of one dimension: `{1,2,NULL,"a b"}`.
 
 use bytes::{BufMut, BytesMut};
+use meridian_proto::sqlstate::{
+    ARRAY_SUBSCRIPT_ERROR, DATATYPE_MISMATCH, FEATURE_NOT_SUPPORTED, INVALID_BINARY_REPRESENTATION,
+    INVALID_TEXT_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED, PROTOCOL_VIOLATION,
+};
 
-use crate::error::{INVALID_BINARY, INVALID_TEXT, NOT_SUPPORTED, PROTOCOL_VIOLATION, TOO_LARGE, ValueError, lossy};
+use crate::error::{ValueError, lossy};
 use crate::types::is_space;
 
 /// An element of an array literal, without quotes and escapes; `None` for NULL.
@@ -51,7 +55,8 @@ impl Reader<'_> {
     }
 
     fn malformed(&self, detail: &str) -> ValueError {
-        ValueError::new(INVALID_TEXT, format!("malformed array literal: \"{}\"", lossy(self.input))).with_detail(detail)
+        ValueError::new(INVALID_TEXT_REPRESENTATION, format!("malformed array literal: \"{}\"", lossy(self.input)))
+            .with_detail(detail)
     }
 
     /// Reads a dimension such as `[2:4]=` before the elements. Returns the first index and the length.
@@ -69,7 +74,7 @@ impl Reader<'_> {
             return Err(self.malformed("\"[\" must introduce explicitly-specified array dimensions."));
         };
         if high < low {
-            return Err(ValueError::new("2202E", "upper bound cannot be less than lower bound"));
+            return Err(ValueError::new(ARRAY_SUBSCRIPT_ERROR, "upper bound cannot be less than lower bound"));
         }
         self.place += end + 2;
         self.skip_spaces();
@@ -177,11 +182,11 @@ impl Reader<'_> {
 /// The error for an array that does not begin at 1. Its first index could not be stored, so accepting it would renumber
 /// the elements.
 fn other_start() -> ValueError {
-    ValueError::new(NOT_SUPPORTED, "arrays that do not start at index 1 are not supported")
+    ValueError::new(FEATURE_NOT_SUPPORTED, "arrays that do not start at index 1 are not supported")
 }
 
 fn several_dimensions() -> ValueError {
-    ValueError::new(NOT_SUPPORTED, "arrays of more than one dimension are not supported")
+    ValueError::new(FEATURE_NOT_SUPPORTED, "arrays of more than one dimension are not supported")
 }
 
 /// Appends an element's text, with quotes if it could be misread otherwise.
@@ -212,20 +217,23 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
     if dimensions > DIMENSIONS_MAX {
         let message =
             format!("number of array dimensions ({dimensions}) exceeds the maximum allowed ({DIMENSIONS_MAX})");
-        return Err(ValueError::new(TOO_LARGE, message));
+        return Err(ValueError::new(PROGRAM_LIMIT_EXCEEDED, message));
     }
     if dimensions < 0 {
-        return Err(ValueError::new(INVALID_BINARY, format!("invalid number of dimensions: {dimensions}")));
+        return Err(ValueError::new(
+            INVALID_BINARY_REPRESENTATION,
+            format!("invalid number of dimensions: {dimensions}"),
+        ));
     }
     if !(0..=1).contains(&flags) {
-        return Err(ValueError::new(INVALID_BINARY, "invalid array flags"));
+        return Err(ValueError::new(INVALID_BINARY_REPRESENTATION, "invalid array flags"));
     }
     if oid != element_oid {
         let (found, expected) = (type_name(oid), type_name(element_oid));
         let message = format!(
             "binary data has array element type {oid} ({found}) instead of expected {element_oid} ({expected})"
         );
-        return Err(ValueError::new("42804", message));
+        return Err(ValueError::new(DATATYPE_MISMATCH, message));
     }
     if dimensions == 0 {
         return if rest.is_empty() { Ok(Vec::new()) } else { Err(ValueError::binary_length(bytes.len(), 12)) };
@@ -253,7 +261,11 @@ pub(crate) fn parse_binary(bytes: &[u8], element_oid: u32) -> Result<Vec<Option<
         elements.push(Some(element));
         rest = after;
     }
-    if rest.is_empty() { Ok(elements) } else { Err(ValueError::new(INVALID_BINARY, "incorrect binary data format")) }
+    if rest.is_empty() {
+        Ok(elements)
+    } else {
+        Err(ValueError::new(INVALID_BINARY_REPRESENTATION, "incorrect binary data format"))
+    }
 }
 
 /// Name of a type in messages, without its modifier. Unknown OIDs give `???`, as in PostgreSQL.

@@ -1,6 +1,8 @@
 //! boolean: written as `t` and `f`. Accepted are on, off, 1, 0, and any prefix of true, false, yes and no.
 
-use crate::error::{INVALID_BINARY, ValueError};
+use meridian_proto::sqlstate::INVALID_BINARY_REPRESENTATION;
+
+use crate::error::ValueError;
 use crate::types::trim;
 
 pub(crate) fn parse(input: &[u8]) -> Result<bool, ValueError> {
@@ -26,6 +28,6 @@ pub(crate) fn parse_binary(bytes: &[u8]) -> Result<bool, ValueError> {
     match bytes {
         [byte] => Ok(*byte != 0),
         [] => Err(ValueError::no_data()),
-        _ => Err(ValueError::new(INVALID_BINARY, "incorrect binary data format")),
+        _ => Err(ValueError::new(INVALID_BINARY_REPRESENTATION, "incorrect binary data format")),
     }
 }

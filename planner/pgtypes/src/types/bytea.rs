@@ -1,8 +1,10 @@
 //! bytea: `\x` with hexadecimal digits, or the older form with the escapes `\\` and `\ooo`.
 
 use bytes::{BufMut, BytesMut};
+use meridian_proto::bytea::unescape;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION};
 
-use crate::error::{INVALID_PARAMETER, INVALID_TEXT, ValueError, lossy};
+use crate::error::{ValueError, lossy};
 use crate::format::ByteaOutput;
 use crate::types::is_space;
 use crate::types::uuid::{HEX, digit};
@@ -10,7 +12,8 @@ use crate::types::uuid::{HEX, digit};
 pub(crate) fn parse(input: &[u8]) -> Result<Vec<u8>, ValueError> {
     match input {
         [b'\\', b'x', digits @ ..] => parse_hex(digits),
-        _ => parse_escape(input),
+        _ => unescape(input)
+            .ok_or_else(|| ValueError::new(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type bytea")),
     }
 }
 
@@ -24,7 +27,7 @@ fn parse_hex(digits: &[u8]) -> Result<Vec<u8>, ValueError> {
         }
         let high = hex_digit(&digits[place..])?;
         if place + 1 >= digits.len() {
-            return Err(ValueError::new(INVALID_PARAMETER, "invalid hexadecimal data: odd number of digits"));
+            return Err(ValueError::new(INVALID_PARAMETER_VALUE, "invalid hexadecimal data: odd number of digits"));
         }
         let low = hex_digit(&digits[place + 1..])?;
         bytes.push((high << 4) | low);
@@ -37,31 +40,8 @@ fn hex_digit(rest: &[u8]) -> Result<u8, ValueError> {
     digit(rest[0]).ok_or_else(|| {
         // A multi-byte character is shown as a whole.
         let end = (1..rest.len().min(4)).find(|end| rest[*end] & 0xc0 != 0x80).unwrap_or(rest.len().min(4));
-        ValueError::new(INVALID_PARAMETER, format!("invalid hexadecimal digit: \"{}\"", lossy(&rest[..end])))
+        ValueError::new(INVALID_PARAMETER_VALUE, format!("invalid hexadecimal digit: \"{}\"", lossy(&rest[..end])))
     })
-}
-
-fn parse_escape(input: &[u8]) -> Result<Vec<u8>, ValueError> {
-    let mut bytes = Vec::with_capacity(input.len());
-    let mut rest = input;
-    loop {
-        match rest {
-            [] => return Ok(bytes),
-            [b'\\', b'\\', after @ ..] => {
-                bytes.push(b'\\');
-                rest = after;
-            }
-            [b'\\', a @ b'0'..=b'3', b @ b'0'..=b'7', c @ b'0'..=b'7', after @ ..] => {
-                bytes.push(((a - b'0') << 6) | ((b - b'0') << 3) | (c - b'0'));
-                rest = after;
-            }
-            [b'\\', ..] => return Err(ValueError::new(INVALID_TEXT, "invalid input syntax for type bytea")),
-            [byte, after @ ..] => {
-                bytes.push(*byte);
-                rest = after;
-            }
-        }
-    }
 }
 
 pub(crate) fn write(value: &[u8], output: ByteaOutput, out: &mut BytesMut) {

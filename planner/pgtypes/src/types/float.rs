@@ -4,8 +4,9 @@
 use std::io::Write as _;
 
 use bytes::{BufMut, BytesMut};
+use meridian_proto::sqlstate::NUMERIC_VALUE_OUT_OF_RANGE;
 
-use crate::error::{OUT_OF_RANGE, ValueError, lossy};
+use crate::error::{ValueError, lossy};
 use crate::types::{integer, trim};
 
 /// Powers of ten that are exact as a double.
@@ -116,7 +117,7 @@ fn number_text<'a>(input: &'a [u8], type_name: &str) -> Result<&'a str, ValueErr
 }
 
 fn out_of_range(input: &[u8], type_name: &str) -> ValueError {
-    ValueError::new(OUT_OF_RANGE, format!("\"{}\" is out of range for type {type_name}", lossy(input)))
+    ValueError::new(NUMERIC_VALUE_OUT_OF_RANGE, format!("\"{}\" is out of range for type {type_name}", lossy(input)))
 }
 
 /// Whether the text has a digit other than 0, although its value was rounded to 0.

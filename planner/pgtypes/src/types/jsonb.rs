@@ -3,7 +3,12 @@
 
 use std::fmt::Write as _;
 
-use crate::error::{INVALID_TEXT, OUT_OF_RANGE, TOO_COMPLEX, UNTRANSLATABLE, ValueError};
+use meridian_proto::sqlstate::{
+    INTERNAL_ERROR, INVALID_TEXT_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE, STATEMENT_TOO_COMPLEX,
+    UNTRANSLATABLE_CHARACTER,
+};
+
+use crate::error::ValueError;
 use crate::types::string;
 
 /// Most levels of nested arrays and objects. Each takes a frame of the stack.
@@ -32,7 +37,7 @@ pub(crate) fn parse_binary(bytes: &[u8]) -> Result<String, ValueError> {
     match bytes {
         [1, text @ ..] => normalise(text),
         [] => Err(ValueError::binary_length(0, 1)),
-        [version, ..] => Err(ValueError::new("XX000", format!("unsupported jsonb version number {version}"))),
+        [version, ..] => Err(ValueError::new(INTERNAL_ERROR, format!("unsupported jsonb version number {version}"))),
     }
 }
 
@@ -279,7 +284,7 @@ impl<'a> Reader<'a> {
         };
         self.place = after;
         match char::from_u32(code) {
-            Some('\0') => Err(ValueError::new(UNTRANSLATABLE, "unsupported Unicode escape sequence")
+            Some('\0') => Err(ValueError::new(UNTRANSLATABLE_CHARACTER, "unsupported Unicode escape sequence")
                 .with_detail("\\u0000 cannot be converted to text.")
                 .with_context(self.context())),
             Some(character) => {
@@ -315,7 +320,7 @@ impl<'a> Reader<'a> {
     }
 
     fn invalid(&self, detail: impl Into<String>) -> ValueError {
-        ValueError::new(INVALID_TEXT, "invalid input syntax for type json")
+        ValueError::new(INVALID_TEXT_REPRESENTATION, "invalid input syntax for type json")
             .with_detail(detail)
             .with_context(self.context())
     }
@@ -343,7 +348,7 @@ impl<'a> Reader<'a> {
 fn check_depth(depth: usize) -> Result<(), ValueError> {
     if depth > DEPTH_MAX {
         let detail = format!("A jsonb value can nest {DEPTH_MAX} levels deep.");
-        return Err(ValueError::new(TOO_COMPLEX, "stack depth limit exceeded").with_detail(detail));
+        return Err(ValueError::new(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded").with_detail(detail));
     }
     Ok(())
 }
@@ -407,7 +412,7 @@ fn write_number(number: &str, out: &mut String) -> Result<(), ValueError> {
     let is_zero = mantissa.bytes().all(|b| matches!(b, b'0' | b'.'));
     let exponent = exponent.parse::<i64>().unwrap_or(i64::MAX);
     if exponent.checked_abs().is_none_or(|size| size > ZEROS_MAX) {
-        return Err(ValueError::new(OUT_OF_RANGE, "value overflows numeric format"));
+        return Err(ValueError::new(NUMERIC_VALUE_OUT_OF_RANGE, "value overflows numeric format"));
     }
     if !is_zero {
         out.push_str(sign);

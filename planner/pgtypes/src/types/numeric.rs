@@ -6,9 +6,10 @@
 
 use bytes::{BufMut, BytesMut};
 use meridian_proto::numeric::{Numeric, SCALE_MAX, WHOLE_DIGITS_MAX, decode, encode, encode_digits, write_text};
+use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::types::{NUMERIC_DIGITS_MAX, NUMERIC_UNLIMITED};
 
-use crate::error::{INVALID_BINARY, OUT_OF_RANGE, ValueError};
+use crate::error::ValueError;
 use crate::types::trim;
 
 /// Number of digits that always fit an `i128`.
@@ -105,7 +106,8 @@ fn is_word(rest: &[u8], is_signed: bool) -> bool {
 
 fn no_such_value(word: &[u8]) -> ValueError {
     let what = if word.eq_ignore_ascii_case(b"nan") { "NaN" } else { "an infinite value" };
-    ValueError::new(OUT_OF_RANGE, "numeric field overflow").with_detail(format!("A numeric cannot hold {what} here."))
+    ValueError::new(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
+        .with_detail(format!("A numeric cannot hold {what} here."))
 }
 
 fn exponent(text: &[u8]) -> Option<i64> {
@@ -145,7 +147,7 @@ fn encode_decimal(decimal: Decimal, out: &mut Vec<u8>) -> Result<(), ValueError>
     let is_zero = digits.iter().all(|digit| *digit == 0);
     let scale = u32::try_from(scale).ok().filter(|scale| *scale <= SCALE_MAX);
     let scale = scale.filter(|_| is_zero || point <= WHOLE_DIGITS_MAX as i64);
-    let scale = scale.ok_or_else(|| ValueError::new(OUT_OF_RANGE, "value overflows numeric format"))?;
+    let scale = scale.ok_or_else(|| ValueError::new(NUMERIC_VALUE_OUT_OF_RANGE, "value overflows numeric format"))?;
     if is_zero {
         digits.clear();
     } else {
@@ -188,7 +190,7 @@ fn fit(decimal: &Decimal, limits: Limits) -> Result<i128, ValueError> {
 fn overflow(precision: u8, scale: i8) -> ValueError {
     let whole = i32::from(precision) - i32::from(scale);
     let bound = if whole == 0 { "1".to_owned() } else { format!("10^{whole}") };
-    ValueError::new(OUT_OF_RANGE, "numeric field overflow").with_detail(format!(
+    ValueError::new(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow").with_detail(format!(
         "A field with precision {precision}, scale {scale} must round to an absolute value less than {bound}."
     ))
 }
@@ -196,7 +198,7 @@ fn overflow(precision: u8, scale: i8) -> ValueError {
 fn unlimited_overflow() -> ValueError {
     let (_, scale) = NUMERIC_UNLIMITED;
     let whole = i32::from(NUMERIC_DIGITS_MAX) - i32::from(scale);
-    ValueError::new(OUT_OF_RANGE, "numeric field overflow")
+    ValueError::new(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")
         .with_detail(format!("A numeric without precision holds {whole} digits before and {scale} behind the point."))
 }
 
@@ -280,7 +282,9 @@ fn read_binary(bytes: &[u8]) -> Result<Binary, ValueError> {
     let (Some(count), Some(weight), Some(sign), Some(display_scale)) = (word(0), word(1), word(2), word(3)) else {
         return Err(ValueError::binary_length(bytes.len(), 8));
     };
-    let invalid = |part: &str| ValueError::new(INVALID_BINARY, format!("invalid {part} in external \"numeric\" value"));
+    let invalid = |part: &str| {
+        ValueError::new(INVALID_BINARY_REPRESENTATION, format!("invalid {part} in external \"numeric\" value"))
+    };
     if SIGNS_SPECIAL.contains(&sign) {
         return Ok(Binary::Special(special(sign == SIGNS_SPECIAL[0], sign == SIGNS_SPECIAL[2])));
     }

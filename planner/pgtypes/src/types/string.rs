@@ -4,8 +4,9 @@ use std::borrow::Cow;
 
 use bytes::{BufMut, BytesMut};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{CHARACTER_NOT_IN_REPERTOIRE, STRING_DATA_RIGHT_TRUNCATION};
 
-use crate::error::{NOT_IN_REPERTOIRE, STRING_TOO_LONG, ValueError};
+use crate::error::ValueError;
 
 /// Checks that PostgreSQL could store the input as text.
 #[inline]
@@ -33,7 +34,10 @@ fn invalid(bytes: &[u8]) -> ValueError {
         _ => 1,
     };
     let shown: Vec<String> = bytes.iter().take(length).map(|byte| format!("0x{byte:02x}")).collect();
-    ValueError::new(NOT_IN_REPERTOIRE, format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" ")))
+    ValueError::new(
+        CHARACTER_NOT_IN_REPERTOIRE,
+        format!("invalid byte sequence for encoding \"UTF8\": {}", shown.join(" ")),
+    )
 }
 
 /// The text as a column of this type stores it. Spaces beyond the length are cut off. A char(n) loses all trailing
@@ -83,5 +87,5 @@ fn cut(length: u32, text: &str) -> Option<&str> {
 }
 
 fn too_long(type_name: &str, length: u32) -> ValueError {
-    ValueError::new(STRING_TOO_LONG, format!("value too long for type {type_name}({length})"))
+    ValueError::new(STRING_DATA_RIGHT_TRUNCATION, format!("value too long for type {type_name}({length})"))
 }

@@ -2,6 +2,7 @@
 
 use meridian_proto::command::{AlterJob, Command, Reply};
 use meridian_proto::job::{Action, Job, JobHistory, Schedule};
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR};
 use meridian_proto::{JobId, RoleId, TableId, TimeUs};
 
 use super::Call;
@@ -30,7 +31,7 @@ impl Call {
         let action =
             Some(Action { owner: self.catalog.actor.role, check: self.check_config(check.as_deref(), &config)? });
         let Reply::Job(id) = self.catalog.change_now(Command::AllocateJob).await? else {
-            return Err(SqlError::new("XX000", "the catalog gave no id to a job"));
+            return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
         };
         let next_start = schedule.initial_start.or(Some(TimeUs(self.environment.statement_us)));
         let history = JobHistory { next_start, ..JobHistory::default() };
@@ -57,7 +58,7 @@ impl StatementCatalog {
             let Job { id, config, schedule, is_scheduled, action, .. } = Job::clone(&job);
             let Some(action) = action.filter(|action| from.contains(&action.owner)) else { continue };
             if !self.actor.acts_as(action.owner) || !self.actor.is_member(to) {
-                return Err(SqlError::new("42501", "permission denied to reassign objects"));
+                return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied to reassign objects"));
             }
             let action = Some(Action { owner: to, ..action });
             commands.push(Command::AlterJob(Box::new(AlterJob {

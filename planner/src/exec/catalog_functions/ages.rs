@@ -6,6 +6,7 @@ use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::{Format, parse_interval, to_text};
 use meridian_proto::catalog::Table;
+use meridian_proto::sqlstate::{DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{SqlType, TimeUs};
 use serde_json::Value;
@@ -57,8 +58,10 @@ impl Age {
         }
         let age = value.as_i64().ok_or_else(|| misfit(key, "an integer"))?;
         let function = catalog.integer_now_of(&catalog.raw_table(table));
-        let missing =
-            || SqlError::new("22023", "integer_now function not set").with_hint("Call set_integer_now_func first.");
+        let missing = || {
+            SqlError::new(INVALID_PARAMETER_VALUE, "integer_now function not set")
+                .with_hint("Call set_integer_now_func first.")
+        };
         Ok(Self::Integer(age, function.ok_or_else(missing)?))
     }
 
@@ -84,7 +87,7 @@ impl Age {
         };
         let zone = &environment.format.time_zone;
         let time = age.checked_neg().and_then(|back| plus(TimeUs(environment.transaction_us), back, zone));
-        let time = time.ok_or_else(|| SqlError::new("22008", "timestamp out of range"))?;
+        let time = time.ok_or_else(|| SqlError::new(DATETIME_FIELD_OVERFLOW, "timestamp out of range"))?;
         Ok(match time_type {
             SqlType::Timestamp => TimeUs(zone.to_local_us(time.0)),
             SqlType::Date => TimeUs(zone.to_local_us(time.0).div_euclid(US_PER_DAY) * US_PER_DAY),
@@ -94,6 +97,6 @@ impl Age {
 }
 
 fn misfit(key: &str, wanted: &str) -> SqlError {
-    SqlError::new("22023", format!("invalid value for parameter {key}"))
+    SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid value for parameter {key}"))
         .with_hint(format!("The value must be {wanted}."))
 }

@@ -6,6 +6,7 @@ use arrow::datatypes::IntervalMonthDayNano;
 use datafusion::scalar::ScalarValue;
 use meridian_pgtypes::TimeZone;
 use meridian_proto::catalog::{Hypertable, Table};
+use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE};
 use meridian_proto::{SqlType, TimeUs};
 
 use super::Call;
@@ -91,7 +92,7 @@ impl Call {
     pub(super) fn time_zone(&mut self) -> Result<Option<String>, SqlError> {
         let Some(name) = self.text()? else { return Ok(None) };
         if TimeZone::parse(&name).is_none() {
-            return Err(SqlError::new("22023", format!("time zone \"{name}\" not recognized")));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("time zone \"{name}\" not recognized")));
         }
         Ok(Some(name))
     }
@@ -101,7 +102,7 @@ impl Call {
         let table = self.catalog.hypertable(relation)?;
         self.catalog.check_table_owner(&table)?;
         let hypertable = table.hypertable().cloned();
-        let missing = || SqlError::new("TS001", format!("table \"{}\" is not a hypertable", table.name));
+        let missing = || SqlError::new(HYPERTABLE_NOT_EXIST, format!("table \"{}\" is not a hypertable", table.name));
         Ok((Arc::clone(&table), hypertable.ok_or_else(missing)?))
     }
 }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::split::date_time;
+use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::{SqlType, TimeUs};
 
 use super::ages::Age;
@@ -65,7 +66,7 @@ impl Call {
             (ScalarValue::TimestampMicrosecond(us, _), _) if *time == SqlType::Timestamptz => us.map(TimeUs),
             _ => {
                 let given = SqlType::of_arrow(&value.data_type()).unwrap_or(SqlType::Text);
-                return Err(SqlError::new("22023", format!("invalid time argument type \"{given}\""))
+                return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid time argument type \"{given}\""))
                     .with_hint(format!("Try casting the argument to \"{time}\".")));
             }
         })

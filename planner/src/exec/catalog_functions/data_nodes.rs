@@ -12,6 +12,11 @@ use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_proto::catalog::{Node, NodeRole, NodeState};
 use meridian_proto::command::Command;
 use meridian_proto::placement::{NodeChange, PlacementCommand};
+use meridian_proto::sqlstate::{
+    ACTIVE_SQL_TRANSACTION, DATA_NODE_ASSIGNMENT_ALREADY_EXISTS, DUPLICATE_OBJECT, INSUFFICIENT_PRIVILEGE,
+    INVALID_NAME, INVALID_PARAMETER_VALUE, SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, TRANSACTION_RESOLUTION_UNKNOWN,
+    UNDEFINED_OBJECT,
+};
 use meridian_proto::wire::newcomer_client::NewcomerClient;
 use meridian_proto::{Refusal, wire};
 
@@ -61,19 +66,22 @@ async fn add(mut call: Call) -> Result<Row, SqlError> {
     call.check_superuser()?;
     let name = call.node_name()?;
     let (host, port) = call.host_and_port()?;
-    let host = host.ok_or_else(|| SqlError::new("22023", "a host needs to be specified"))?;
+    let host = host.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "a host needs to be specified"))?;
     let address = format!("{host}:{}", port.unwrap_or(PORT));
     if let Ok(node) = call.find_node(&name) {
         let if_not_exists = call.is_set()?;
-        call.skip_if(if_not_exists, "42710", format!("data node \"{name}\" already exists"))?;
+        call.skip_if(if_not_exists, DUPLICATE_OBJECT, format!("data node \"{name}\" already exists"))?;
         return Ok(call.server_row(&name, &node.address, &[false; 3]));
     }
     call.check_no_block()?;
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains(char::is_control) {
-        return Err(SqlError::new("42602", format!("invalid data node name \"{name}\"")));
+        return Err(SqlError::new(INVALID_NAME, format!("invalid data node name \"{name}\"")));
     }
     if let Some(other) = call.catalog.view.nodes().find(|node| node.address == address) {
-        return Err(SqlError::new("TS171", format!("{address} belongs to the cluster already, as \"{}\"", other.name)));
+        return Err(SqlError::new(
+            DATA_NODE_ASSIGNMENT_ALREADY_EXISTS,
+            format!("{address} belongs to the cluster already, as \"{}\"", other.name),
+        ));
     }
     invite(call.catalog.upkeep.cluster()?, &name, &address).boxed().await?;
     Ok(call.server_row(&name, &address, &[true; 3]))
@@ -92,7 +100,7 @@ async fn invite(cluster: &Cluster, name: &str, address: &str) -> Result<(), SqlE
         Ok(Err(refusal @ Refusal::Catalog { .. })) => return Err(refusal.into()),
         _ => {
             let message = format!("could not connect to \"{name}\": no new data node waits at {address}");
-            return Err(SqlError::new("08001", message)
+            return Err(SqlError::new(SQLCLIENT_UNABLE_TO_ESTABLISH_SQLCONNECTION, message)
                 .with_hint("Run `meridian start --role data` there, with an empty folder."));
         }
     }
@@ -102,7 +110,10 @@ async fn invite(cluster: &Cluster, name: &str, address: &str) -> Result<(), SqlE
     if has_joined {
         Ok(())
     } else {
-        Err(SqlError::new("08007", format!("data node \"{name}\" has not joined yet; see its log")))
+        Err(SqlError::new(
+            TRANSACTION_RESOLUTION_UNKNOWN,
+            format!("data node \"{name}\" has not joined yet; see its log"),
+        ))
     }
 }
 
@@ -124,7 +135,7 @@ async fn delete(mut call: Call) -> Answer {
     call.check_superuser()?;
     let (name, if_exists, force) = (call.node_name()?, call.is_set()?, call.is_set()?);
     let Ok(node) = call.find_node(&name) else {
-        call.skip_if(if_exists, "42704", format!("server \"{name}\" does not exist"))?;
+        call.skip_if(if_exists, UNDEFINED_OBJECT, format!("server \"{name}\" does not exist"))?;
         return Ok(false.into());
     };
     let (_repartition, drops_database) = (call.flag()?, call.is_set()?);
@@ -155,7 +166,7 @@ impl Call {
     }
 
     fn node_name(&mut self) -> Result<String, SqlError> {
-        self.text()?.ok_or_else(|| SqlError::new("22023", "data node name cannot be NULL"))
+        self.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "data node name cannot be NULL"))
     }
 
     fn node(&mut self) -> Result<Arc<Node>, SqlError> {
@@ -165,7 +176,7 @@ impl Call {
 
     fn find_node(&self, name: &str) -> Result<Arc<Node>, SqlError> {
         let found = self.catalog.view.data_nodes().find(|node| node.name == name).cloned();
-        found.ok_or_else(|| SqlError::new("42704", format!("server \"{name}\" does not exist")))
+        found.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, format!("server \"{name}\" does not exist")))
     }
 
     /// Reads host, database and port. The database is skipped, since a data node has only one.
@@ -176,11 +187,11 @@ impl Call {
         let host = host.map(|host| match host.trim_matches(['[', ']']).parse::<std::net::Ipv6Addr>() {
             Ok(address) => Ok(format!("[{address}]")),
             Err(_) if is_name(&host) => Ok(host),
-            Err(_) => Err(SqlError::new("22023", format!("invalid host \"{host}\""))),
+            Err(_) => Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid host \"{host}\""))),
         });
         let port = port.map(|port| {
             let valid = u16::try_from(port).ok().filter(|port| *port > 0);
-            valid.ok_or_else(|| SqlError::new("22023", format!("invalid port number {port}")))
+            valid.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid port number {port}")))
         });
         Ok((host.transpose()?, port.transpose()?))
     }
@@ -202,7 +213,7 @@ impl Call {
 
     pub(super) fn check_superuser(&self) -> Result<(), SqlError> {
         if !self.catalog.actor.is_superuser {
-            return Err(SqlError::new("42501", format!("must be superuser to call {}()", self.name)));
+            return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("must be superuser to call {}()", self.name)));
         }
         Ok(())
     }
@@ -211,7 +222,10 @@ impl Call {
     fn check_no_block(&self) -> Result<(), SqlError> {
         self.environment.check_may_write(self.name)?;
         if self.catalog.is_in_block {
-            return Err(SqlError::new("25001", format!("{}() cannot run inside a transaction block", self.name)));
+            return Err(SqlError::new(
+                ACTIVE_SQL_TRANSACTION,
+                format!("{}() cannot run inside a transaction block", self.name),
+            ));
         }
         Ok(())
     }

@@ -5,6 +5,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::{Dimension, Division, Hypertable, Table};
 use meridian_proto::command::{ChangeDimensions, Command, DimensionChange};
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{DIMENSION_NOT_EXIST, DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE};
 use meridian_proto::time::US_PER_DAY;
 
 use super::{Answer, Call, nothing};
@@ -19,7 +20,7 @@ use crate::sql::statement::Name;
 pub(super) async fn set_chunk_interval(mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let Some(relation) = call.text()? else {
-        return Err(SqlError::new("22023", "hypertable cannot be NULL"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "hypertable cannot be NULL"));
     };
     let (table, hypertable) = call.hypertable(&relation)?;
     let interval = call.any();
@@ -45,11 +46,12 @@ fn range_column<'a>(table: &'a Table, hypertable: &Hypertable, name: Option<&str
         (Some(column), None) => Ok(column),
         (Some(_), Some(_)) => {
             let message = format!("hypertable \"{}\" has multiple time dimensions", table.name);
-            Err(SqlError::new("22023", message).with_hint("An explicit dimension name must be specified."))
+            Err(SqlError::new(INVALID_PARAMETER_VALUE, message)
+                .with_hint("An explicit dimension name must be specified."))
         }
         (None, _) => {
             let message = format!("hypertable \"{}\" does not have a matching dimension", table.name);
-            Err(SqlError::new("TS002", message))
+            Err(SqlError::new(DIMENSION_NOT_EXIST, message))
         }
     }
 }
@@ -63,11 +65,15 @@ fn interval_us(interval: &ScalarValue, time: &SqlType) -> Result<i64, SqlError> 
         ScalarValue::Int32(Some(width)) => (*width).into(),
         ScalarValue::Int64(Some(width)) => *width,
         value if value.is_null() => {
-            return Err(SqlError::new("22023", "invalid interval: an explicit interval must be specified"));
+            return Err(SqlError::new(
+                INVALID_PARAMETER_VALUE,
+                "invalid interval: an explicit interval must be specified",
+            ));
         }
         _ => {
             let hint = if is_integer { "Use an interval of type integer." } else { "Use an interval or an integer." };
-            return Err(SqlError::new("22023", format!("invalid interval type for {time} dimension")).with_hint(hint));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid interval type for {time} dimension"))
+                .with_hint(hint));
         }
     };
     let max = match time {
@@ -76,10 +82,10 @@ fn interval_us(interval: &ScalarValue, time: &SqlType) -> Result<i64, SqlError> 
         _ => i64::MAX,
     };
     if !(1..=max).contains(&width) {
-        return Err(SqlError::new("22023", format!("invalid interval: must be between 1 and {max}")));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("invalid interval: must be between 1 and {max}")));
     }
     if *time == SqlType::Date && width % US_PER_DAY != 0 {
-        return Err(SqlError::new("22023", "invalid interval: must be a multiple of one day"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid interval: must be a multiple of one day"));
     }
     Ok(width)
 }
@@ -109,12 +115,12 @@ pub(super) async fn set_integer_now(mut call: Call) -> Answer {
     let (table, _) = call.hypertable(&relation)?;
     let time = &time_column(&table)?.sql_type;
     if !time.arrow().is_integer() {
-        return Err(SqlError::new("22023", "custom time function not supported")
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "custom time function not supported")
             .with_hint("A custom time function can only be set for hypertables that have integer time dimensions."));
     }
     if replaces != Some(true) && call.catalog.integer_now_of(&table).is_some() {
         return Err(SqlError::new(
-            "42710",
+            DUPLICATE_OBJECT,
             format!("custom time function already set for hypertable \"{}\"", table.name),
         ));
     }
@@ -139,7 +145,7 @@ pub(super) async fn move_to_tablespace(call: Call) -> Answer {
 fn leave_chunk(mut call: Call, reason: &str, hint: Option<&str>) -> Answer {
     let relation = call.text()?.map(|name| call.catalog.relation(&name)).transpose()?;
     let Some(Relation::Chunk(table, _)) = relation else {
-        return Err(SqlError::new("22023", "must provide a valid chunk to cluster"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "must provide a valid chunk to cluster"));
     };
     call.catalog.check_table_owner(&table)?;
     call.environment.tell("NOTICE", format!("{} has nothing to do: {reason}", call.name), hint);
@@ -166,7 +172,7 @@ pub(super) async fn detach_tablespace(call: Call) -> Answer {
 }
 
 fn ignore_tablespace(mut call: Call) -> Result<(), SqlError> {
-    call.text()?.ok_or_else(|| SqlError::new("22023", "invalid tablespace name"))?;
+    call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "invalid tablespace name"))?;
     call.text()?.map(|relation| call.hypertable(&relation)).transpose()?;
     call.environment.tell(
         "NOTICE",

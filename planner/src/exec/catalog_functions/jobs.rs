@@ -8,6 +8,9 @@ use datafusion::scalar::ScalarValue;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{AlterJob, Command};
 use meridian_proto::job::{Action, Job, Schedule, no_time};
+use meridian_proto::sqlstate::{
+    INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
+};
 use meridian_proto::{JobId, RoleId, SqlType, TimeUs};
 
 use super::actions::{NewAction, check_of};
@@ -53,16 +56,17 @@ impl StatementCatalog {
 
     /// The job with this id. `verb` is what the statement's role must be allowed to do with it.
     pub(crate) fn own_job(&self, id: Option<i32>, verb: &str) -> Result<Arc<Job>, SqlError> {
-        let id = id.ok_or_else(|| SqlError::new("22023", "job ID cannot be NULL"))?;
+        let id = id.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "job ID cannot be NULL"))?;
         let found = self.jobs().into_iter().find(|job| i64::from(job.id.0) == i64::from(id));
-        let job = found.ok_or_else(|| SqlError::new("42704", format!("job {id} not found")))?;
+        let job = found.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, format!("job {id} not found")))?;
         let (owner, name) = self.owner_of_job(&job);
         if self.actor.acts_as(owner) {
             return Ok(job);
         }
         let user = &self.actor.name;
         let detail = format!("Job {id} is owned by role \"{name}\" but user \"{user}\" does not belong to that role.");
-        Err(SqlError::new("42501", format!("insufficient permissions to {verb} job {id}")).with_detail(detail))
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("insufficient permissions to {verb} job {id}"))
+            .with_detail(detail))
     }
 
     /// The owner of a job. A policy belongs to the owner of its hypertable.
@@ -92,15 +96,19 @@ impl Call {
 /// Refuses any check of a policy's configuration but the built-in one, which always runs.
 fn check_built_in(check: Option<&str>) -> Result<(), SqlError> {
     match check.filter(|name| name.strip_suffix("_check").and_then(Policy::of_procedure).is_none()) {
-        Some(name) => Err(SqlError::new("42883", format!("function \"{name}\" is not the check of a policy"))),
+        Some(name) => {
+            Err(SqlError::new(UNDEFINED_FUNCTION, format!("function \"{name}\" is not the check of a policy")))
+        }
         None => Ok(()),
     }
 }
 
 pub(super) async fn add_job(mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
-    let procedure = call.text()?.ok_or_else(|| SqlError::new("22023", "function or procedure cannot be NULL"))?;
-    let interval = call.interval()?.ok_or_else(|| SqlError::new("22023", "schedule interval cannot be NULL"))?;
+    let procedure =
+        call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "function or procedure cannot be NULL"))?;
+    let interval =
+        call.interval()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "schedule interval cannot be NULL"))?;
     let config = call.json()?;
     let (initial_start, is_scheduled) = (call.time()?, call.flag()?.unwrap_or(true));
     let check = call.text()?;
@@ -120,7 +128,7 @@ pub(super) async fn add_job(mut call: Call) -> Answer {
         None => call.add_action(NewAction { procedure, check, config, schedule, is_scheduled }).await?,
         Some(policy) => {
             check_built_in(check.as_deref())?;
-            let config = config.ok_or_else(|| SqlError::new("XX000", "config must not be NULL"))?;
+            let config = config.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "config must not be NULL"))?;
             let task = Task::read(policy, &config, &call.catalog)?;
             create(&call, policy, &task.table, task.config, schedule, is_scheduled).await?
         }
@@ -146,7 +154,7 @@ pub(in crate::exec) async fn alter_job(mut call: Call) -> Result<Option<Row>, Sq
     let (is_fixed, initial_start, time_zone) = (call.flag()?, call.time()?, call.time_zone()?);
     let job = match found {
         Ok(job) => job,
-        Err(error) if if_exists && error.sqlstate == "42704" => {
+        Err(error) if if_exists && error.sqlstate == UNDEFINED_OBJECT => {
             call.environment.tell("NOTICE", format!("{}, skipping", error.message), None);
             return Ok(None);
         }

@@ -10,6 +10,7 @@ use meridian_client::cluster::{CatalogView, Maintenance};
 use meridian_proto::catalog::{Chunk, Table};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::job::{Job, JobHistory, Schedule, no_time};
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, UNDEFINED_OBJECT};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::{JobId, SqlType, TimeRange, TimeUs};
 use serde_json::{Map, Value, json};
@@ -110,7 +111,7 @@ impl Policy {
 /// Checks the interval of a schedule.
 pub(super) fn check_interval(interval: IntervalMonthDayNano, is_fixed: bool) -> Result<(), SqlError> {
     if length_us(interval) <= 0 {
-        return Err(SqlError::new("22023", "schedule interval must be positive"));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "schedule interval must be positive"));
     }
     if is_fixed && interval.months != 0 && (interval.days != 0 || interval.nanoseconds != 0) {
         return Err(SqlError::unsupported("month intervals cannot have day or time component")
@@ -129,7 +130,10 @@ pub(super) async fn add(policy: Policy, mut call: Call) -> Answer {
     let (interval, initial_start, time_zone) = (call.interval()?, call.time()?, call.time_zone()?);
     let (created, [age_key, created_key]) = (call.interval()?, policy.age_keys());
     if age.is_null() == created.is_none() {
-        return Err(SqlError::new("22023", format!("need to specify one of \"{age_key}\" or \"{created_key}\"")));
+        return Err(SqlError::new(
+            INVALID_PARAMETER_VALUE,
+            format!("need to specify one of \"{age_key}\" or \"{created_key}\""),
+        ));
     }
     let (table, _) = call.hypertable(&relation)?;
     let config = match created {
@@ -147,7 +151,8 @@ pub(super) async fn add_refresh(mut call: Call) -> Answer {
     let Some(relation) = call.text()? else { return Ok(ScalarValue::Int32(None)) };
     let table = call.catalog.owned_aggregate(&relation)?.materialization;
     let (start, end) = (configured(&call.any(), is_integer(&table))?, configured(&call.any(), is_integer(&table))?);
-    let interval = call.interval()?.ok_or_else(|| SqlError::new("22023", "schedule interval cannot be NULL"))?;
+    let interval =
+        call.interval()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "schedule interval cannot be NULL"))?;
     let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
     let schedule =
         Schedule { interval, retry_period: interval, initial_start, time_zone, ..Policy::Refresh.schedule(&table) };
@@ -162,7 +167,7 @@ pub(super) async fn add_reorder(mut call: Call) -> Answer {
     let (if_not_exists, initial_start, time_zone) = (call.flag()? == Some(true), call.time()?, call.time_zone()?);
     let (table, _) = call.hypertable(&relation)?;
     if table.constraints.iter().all(|other| other.name != index) {
-        return Err(SqlError::new("22023", "invalid reorder index")
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid reorder index")
             .with_hint(format!("Name an index of hypertable \"{}\".", table.name)));
     }
     let schedule = Schedule { initial_start, time_zone, ..Policy::Reorder.schedule(&table) };
@@ -183,7 +188,9 @@ async fn install(call: &Call, task: Task, schedule: Schedule, if_not_exists: boo
     };
     let message = format!("{} policy already exists for {}", policy.word(), subject(&table, &call.catalog));
     if !if_not_exists {
-        return Err(SqlError::new("42710", message).with_hint("Set option \"if_not_exists\" to true to avoid error."));
+        return Err(
+            SqlError::new(DUPLICATE_OBJECT, message).with_hint("Set option \"if_not_exists\" to true to avoid error.")
+        );
     }
     if existing.config == config {
         call.environment.tell("NOTICE", format!("{message}, skipping"), None);
@@ -216,7 +223,7 @@ pub(super) async fn new_job(
     schedule: Schedule,
 ) -> Result<Job, SqlError> {
     let Reply::Job(id) = call.catalog.change_now(Command::AllocateJob).await? else {
-        return Err(SqlError::new("XX000", "the catalog gave no id to a job"));
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no id to a job"));
     };
     let next_start = schedule.initial_start.unwrap_or(TimeUs(call.environment.statement_us));
     Ok(Job {
@@ -260,7 +267,7 @@ pub(super) async fn remove(policy: Policy, mut call: Call) -> Answer {
     let Some(job) = call.catalog.jobs().into_iter().find(is_it) else {
         let message = format!("{} policy not found for {}", policy.word(), subject(&table, &call.catalog));
         if !if_exists {
-            return Err(SqlError::new("42704", message));
+            return Err(SqlError::new(UNDEFINED_OBJECT, message));
         }
         call.environment.tell("NOTICE", format!("{message}, skipping"), None);
         return Ok(answer(false));
@@ -325,7 +332,7 @@ enum Work {
 impl Task {
     pub(super) fn read(policy: Policy, config: &str, catalog: &StatementCatalog) -> Result<Self, SqlError> {
         let Ok(Value::Object(mut config)) = serde_json::from_str(config) else {
-            return Err(SqlError::new("22023", "config must be a JSON object"));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "config must be a JSON object"));
         };
         let key = id_key(policy.procedure());
         let table = match config.remove(key).ok_or_else(|| missing(key))? {
@@ -333,7 +340,8 @@ impl Task {
             Value::String(name) => catalog.hypertable(&name)?,
             id => {
                 let is_it = |table: &Arc<Table>| table.hypertable().is_some_and(|hypertable| id == hypertable.id);
-                let unknown = || SqlError::new("22023", format!("configuration hypertable id {id} not found"));
+                let unknown =
+                    || SqlError::new(INVALID_PARAMETER_VALUE, format!("configuration hypertable id {id} not found"));
                 catalog.tables().into_iter().find(is_it).ok_or_else(unknown)?
             }
         };
@@ -409,7 +417,7 @@ impl Work {
             .zip(end.as_ref())
             .is_some_and(|(start, end)| start.length().saturating_sub(end.length()) / 2 < width)
         {
-            return Err(SqlError::new("22023", "policy refresh window too small")
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "policy refresh window too small")
                 .with_detail("The offsets must be two buckets apart."));
         }
         Ok(Self::Window { start, end })
@@ -417,7 +425,7 @@ impl Work {
 }
 
 fn missing(key: &str) -> SqlError {
-    SqlError::new("XX000", format!("could not find {key} in config for job"))
+    SqlError::new(INTERNAL_ERROR, format!("could not find {key} in config for job"))
 }
 
 /// Compresses the chunks that are not compressed, or have got rows since.
@@ -452,7 +460,7 @@ pub(crate) fn refresh_of_job(
 pub(super) async fn run_call(policy: Policy, mut call: Call) -> Answer {
     call.environment.check_may_write(call.name)?;
     let (_, config) = (call.integer()?, call.json()?);
-    let config = config.ok_or_else(|| SqlError::new("XX000", "config must not be NULL"))?;
+    let config = config.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "config must not be NULL"))?;
     Task::read(policy, &config, &call.catalog)?.run(&call.catalog, &call.environment).await?;
     Ok(nothing())
 }

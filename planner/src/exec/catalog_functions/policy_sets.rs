@@ -10,6 +10,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{AlterJob, Command};
 use meridian_proto::job::{Job, Schedule};
+use meridian_proto::sqlstate::{DUPLICATE_OBJECT, INVALID_PARAMETER_VALUE, UNDEFINED_OBJECT};
 use serde_json::{Map, Value, json};
 
 use super::ages::{Age, configured};
@@ -48,7 +49,7 @@ pub(super) async fn add(call: Call) -> Answer {
     let mut set = PolicySet::read(call)?;
     for (policy, config) in set.given()? {
         if set.job(policy).is_some() {
-            set.skip("42710", policy, "already exists")?;
+            set.skip(DUPLICATE_OBJECT, policy, "already exists")?;
             continue;
         }
         let (config, mut schedule) = (set.checked(policy, config)?, policy.schedule(&set.materialization));
@@ -67,7 +68,7 @@ pub(super) async fn alter(call: Call) -> Answer {
     let mut set = PolicySet::read(call)?;
     for (policy, given) in set.given()? {
         let Some(job) = set.job(policy) else {
-            set.skip("42704", policy, "not found")?;
+            set.skip(UNDEFINED_OBJECT, policy, "not found")?;
             continue;
         };
         let mut config = config_of(&job);
@@ -86,11 +87,11 @@ pub(super) async fn alter(call: Call) -> Answer {
 pub(super) async fn remove(call: Call) -> Answer {
     let mut set = PolicySet::read(call)?;
     for name in names(&mut set.call) {
-        let unknown = || SqlError::new("22023", format!("unknown policy \"{name}\""));
+        let unknown = || SqlError::new(INVALID_PARAMETER_VALUE, format!("unknown policy \"{name}\""));
         let policy = Policy::of_procedure(&name).ok_or_else(unknown)?;
         match set.job(policy).map(|job| Command::DropJob { id: job.id }) {
             Some(command) if !set.commands.contains(&command) => set.commands.push(command),
-            _ => set.skip("42704", policy, "not found")?,
+            _ => set.skip(UNDEFINED_OBJECT, policy, "not found")?,
         }
     }
     set.finish().await
@@ -111,7 +112,10 @@ pub(super) async fn show(mut call: Call) -> Answer {
     let Some(relation) = call.text()? else { return Ok(texts([])) };
     let table = call.catalog.hypertable(&relation)?;
     if call.catalog.aggregate_in(table.id).is_none() {
-        return Err(SqlError::new("22023", format!("relation \"{}\" is not a continuous aggregate", table.name)));
+        return Err(SqlError::new(
+            INVALID_PARAMETER_VALUE,
+            format!("relation \"{}\" is not a continuous aggregate", table.name),
+        ));
     }
     let mut rows = Vec::new();
     for job in jobs_of(&call, &table) {
@@ -138,7 +142,7 @@ pub(super) async fn show(mut call: Call) -> Answer {
 impl PolicySet {
     fn read(mut call: Call) -> Result<Self, SqlError> {
         call.environment.check_may_write(call.name)?;
-        let relation = call.text()?.ok_or_else(|| SqlError::new("22023", "relation cannot be NULL"))?;
+        let relation = call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "relation cannot be NULL"))?;
         let (aggregate, may_skip) = (call.catalog.owned_aggregate(&relation)?, call.flag()? == Some(true));
         let (name, materialization) = (aggregate.object.name.clone(), aggregate.materialization);
         let ages = jobs_of(&call, &materialization).iter().flat_map(|job| config_of(job)).collect();
@@ -193,7 +197,7 @@ impl PolicySet {
             (_, Some(compress), Some(retain)) if compress >= retain => "compression and retention",
             _ => return Ok(()),
         };
-        Err(SqlError::new("22023", format!("{policies} policies overlap")))
+        Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("{policies} policies overlap")))
     }
 
     /// Applies the commands. Returns whether there were any, and none was skipped.

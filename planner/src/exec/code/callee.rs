@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, UNDEFINED_FUNCTION};
 use meridian_proto::{RoleId, SqlType};
 
 use super::datum::{Fields, Type};
@@ -95,7 +96,7 @@ pub(crate) fn choose<'a>(
     match costs.as_slice() {
         [] => Err(no_routine(word, call, given)),
         [(first, _), (second, _), ..] if first == second => {
-            Err(SqlError::new("42725", format!("{word} {} is not unique", shown(call, given)))
+            Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("{word} {} is not unique", shown(call, given)))
                 .with_hint("Add explicit type casts."))
         }
         [(_, best), ..] => Ok(best),
@@ -129,7 +130,7 @@ fn cost(given: &Type, wanted: &Type) -> Option<u32> {
 }
 
 pub(crate) fn no_routine(word: &str, call: &CallName, given: &[Option<Type>]) -> SqlError {
-    SqlError::new("42883", format!("{word} {} does not exist", shown(call, given))).with_hint(format!(
+    SqlError::new(UNDEFINED_FUNCTION, format!("{word} {} does not exist", shown(call, given))).with_hint(format!(
         "No {word} matches the given name and argument types. You might need to add explicit type casts."
     ))
 }

@@ -12,6 +12,7 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use super::callee::{Callee, Candidate, Declared, choose};
 use super::datum::{Datum, Type, record_text};
@@ -111,7 +112,8 @@ impl StatementCatalog {
     /// Checks the function that tells the current time of an integer dimension. Returns its name with its schema.
     pub(crate) fn integer_now_function(&self, name: &str, time: &SqlType) -> Result<String, SqlError> {
         let callee = self.routine_of_text(name)?;
-        let invalid = |hint| Err(SqlError::new("22023", "invalid custom time function").with_hint(hint));
+        let invalid =
+            |hint| Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid custom time function").with_hint(hint));
         if !callee.types.is_empty() || callee.routine.stability.is_none() {
             return invalid("A custom time function must take no arguments and be STABLE.");
         }
@@ -128,7 +130,7 @@ impl StatementCatalog {
             results.columns.first().filter(|_| results.counts == [1]).and_then(|now| now.shown(&environment.format));
         value
             .and_then(|now| now.parse().ok())
-            .ok_or_else(|| SqlError::new("22004", format!("function {name} returned no integer")))
+            .ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("function {name} returned no integer")))
     }
 
     fn host(&self) -> Result<&Arc<dyn Host>, SqlError> {

@@ -7,6 +7,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::{Object, ObjectKind, Trigger};
 use meridian_proto::role::{ObjectClass, Privileges};
+use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, SYNTAX_ERROR, UNDEFINED_FUNCTION, WRONG_OBJECT_TYPE};
 use meridian_proto::{SqlType, TableId};
 
 use super::callee::{Callee, Candidate, Declared, no_routine};
@@ -61,12 +62,12 @@ impl StatementCatalog {
             found.retain(|object| object.name == shown);
         }
         match found.as_slice() {
-            [] => Err(SqlError::new("42883", format!("{word} {shown} does not exist"))),
+            [] => Err(SqlError::new(UNDEFINED_FUNCTION, format!("{word} {shown} does not exist"))),
             [object] if named.is_procedure == Some(!definition_of(object)?.is_procedure) => {
-                Err(SqlError::new("42809", format!("{} is not a {word}", object.name)))
+                Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{} is not a {word}", object.name)))
             }
             [object] => Ok(Arc::clone(object)),
-            _ => Err(SqlError::new("42725", format!("{word} name {shown} is not unique"))
+            _ => Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("{word} name {shown} is not unique"))
                 .with_hint("Add the types of its arguments.")),
         }
     }
@@ -90,7 +91,7 @@ impl StatementCatalog {
     }
 
     pub(crate) fn callee_by_oid(&self, oid: u32) -> Result<Arc<Callee>, SqlError> {
-        let missing = || SqlError::new("42883", format!("function with OID {oid} does not exist"));
+        let missing = || SqlError::new(UNDEFINED_FUNCTION, format!("function with OID {oid} does not exist"));
         self.callee(self.object_by_oid(oid).ok_or_else(missing)?)
     }
 
@@ -136,18 +137,16 @@ impl StatementCatalog {
             return Ok(None);
         }
         if call.arguments.windows(2).any(|pair| pair[0].is_some() && pair[1].is_none()) {
-            return Err(SqlError::new("42601", "positional argument cannot follow named argument"));
+            return Err(SqlError::new(SYNTAX_ERROR, "positional argument cannot follow named argument"));
         }
         let fitting = callees.into_iter().filter_map(|callee| Candidate::new(callee, &call.arguments));
         let (right, wrong): (Vec<_>, Vec<_>) = fitting.partition(|of| of.callee.routine.is_procedure == is_procedure);
         match wrong.first().map(|of| of.callee.routine.signature()) {
             _ if !right.is_empty() => Ok(Some(right)),
-            Some(name) if is_procedure => Err(SqlError::new("42809", format!("{name} is not a procedure"))
+            Some(name) if is_procedure => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name} is not a procedure"))
                 .with_hint("To call a function, use SELECT.")),
-            Some(name) => {
-                Err(SqlError::new("42809", format!("{name} is a procedure"))
-                    .with_hint("To call a procedure, use CALL."))
-            }
+            Some(name) => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("{name} is a procedure"))
+                .with_hint("To call a procedure, use CALL.")),
             None => Err(no_routine(if is_procedure { "procedure" } else { "function" }, call, &[])),
         }
     }
@@ -218,7 +217,7 @@ impl StatementCatalog {
         if kind.eq_ignore_ascii_case("rowtype") {
             return self.fields_of_relation(&Name::parse(name)?).map(Declared::Row);
         }
-        let invalid = || SqlError::new("42601", format!("invalid type name \"{name}%{kind}\""));
+        let invalid = || SqlError::new(SYNTAX_ERROR, format!("invalid type name \"{name}%{kind}\""));
         let (table, column) =
             name.rsplit_once('.').filter(|_| kind.eq_ignore_ascii_case("type")).ok_or_else(invalid)?;
         let (fields, column) = (self.fields_of_relation(&Name::parse(table)?)?, Name::parse(column)?.name);
@@ -261,7 +260,7 @@ impl StatementCatalog {
 pub(crate) fn definition_of(object: &Object) -> Result<Routine, SqlError> {
     match &object.kind {
         ObjectKind::Routine(stored) => Routine::parse(&stored.definition),
-        _ => Err(SqlError::new("42809", format!("\"{}\" is not a function", object.name))),
+        _ => Err(SqlError::new(WRONG_OBJECT_TYPE, format!("\"{}\" is not a function", object.name))),
     }
 }
 

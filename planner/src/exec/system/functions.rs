@@ -5,6 +5,7 @@ use std::sync::Arc;
 use datafusion::logical_expr::ScalarUDF;
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::RoleId;
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 use meridian_proto::workspace::workspace_of;
 
 use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts, Time};
@@ -172,7 +173,7 @@ static FUNCTIONS: &[Function] = &[
     }),
     // Certificates and access rules are read again whenever they have changed, so only the privilege is left to check.
     strict("pg_reload_conf", &[], 0, GivesFlag, |context, _| {
-        let denied = || SqlError::new("42501", "permission denied for function pg_reload_conf");
+        let denied = || SqlError::new(INSUFFICIENT_PRIVILEGE, "permission denied for function pg_reload_conf");
         context.objects.catalog.actor.is_superuser.then_some(true.into()).ok_or_else(denied)
     }),
     strict("pg_export_snapshot", &[], 0, GivesText, export_snapshot),
@@ -195,9 +196,9 @@ static FUNCTIONS: &[Function] = &[
     strict("parse_ident", &[Text, Flag], 1, Texts, |_, arguments| {
         let text = arguments.text(0).unwrap_or_default();
         let parts = parts_of_name(text, arguments.flag(1).unwrap_or(true));
-        parts
-            .map(Value::Texts)
-            .map_err(|_| SqlError::new("22023", format!("string is not a valid identifier: \"{text}\"")))
+        parts.map(Value::Texts).map_err(|_| {
+            SqlError::new(INVALID_PARAMETER_VALUE, format!("string is not a valid identifier: \"{text}\""))
+        })
     }),
     // No query scans an index.
     strict("pg_stat_get_numscans", &[Number], 1, Integer, |_, _| Ok(0.into())),
@@ -307,7 +308,7 @@ fn default_privileges(context: &Context, arguments: &Arguments) -> Result<Value,
         "p" => ("", "sA"),
         "t" => ("", "C"),
         "F" | "S" => ("", "U"),
-        other => return Err(SqlError::new("XX000", format!("unrecognized object type abbreviation: {other}"))),
+        other => return Err(SqlError::new(INTERNAL_ERROR, format!("unrecognized object type abbreviation: {other}"))),
     };
     let role = arguments.oid(1).and_then(|oid| role_name(&context.objects.catalog.view, RoleId(oid)));
     let role = role.unwrap_or_default();
@@ -363,7 +364,7 @@ fn found(context: &Context, arguments: &Arguments, catalog_type: CatalogType) ->
     }
     match context.objects.find(catalog_type, name) {
         Ok(oid) => Ok(oid.into()),
-        Err(error) if error.sqlstate == "42601" => Err(error),
+        Err(error) if error.sqlstate == SYNTAX_ERROR => Err(error),
         Err(_) => Ok(Value::Null),
     }
 }

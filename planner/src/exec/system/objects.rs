@@ -3,6 +3,7 @@
 use std::sync::OnceLock;
 
 use meridian_proto::RoleId;
+use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_SCHEMA_NAME, UNDEFINED_FUNCTION};
 
 use super::definitions::PG_CATALOG;
 use super::fixed::{FunctionRow, functions};
@@ -99,12 +100,12 @@ impl Objects for StatementObjects {
             CatalogType::Regtype => type_by_name(name).or_else(|error| enums::oid_of(&self.catalog, name).ok_or(error)),
             CatalogType::Regproc | CatalogType::Regprocedure => {
                 function_oid(name).or_else(|error| match error.sqlstate.as_str() {
-                    "42725" => Err(error),
+                    AMBIGUOUS_FUNCTION => Err(error),
                     _ => self.catalog.routine_of_text(name).map(|callee| callee.oid),
                 })
             }
             CatalogType::Regnamespace => {
-                let missing = || SqlError::new("3F000", format!("schema \"{name}\" does not exist"));
+                let missing = || SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{name}\" does not exist"));
                 let name = Name::parse(name)?.name;
                 let all = schemas(&self.catalog);
                 all.into_iter().find(|(_, known)| *known == name).map(|(oid, _)| oid).ok_or_else(missing)
@@ -141,8 +142,10 @@ fn function_oid(text: &str) -> Result<u32, SqlError> {
     let mut named = functions().iter().filter(|function| function.name == name);
     match (named.next(), named.next()) {
         (Some(function), None) => Ok(function.oid),
-        (Some(_), Some(_)) => Err(SqlError::new("42725", format!("more than one function named \"{text}\""))),
-        _ => Err(SqlError::new("42883", format!("function \"{text}\" does not exist"))),
+        (Some(_), Some(_)) => {
+            Err(SqlError::new(AMBIGUOUS_FUNCTION, format!("more than one function named \"{text}\"")))
+        }
+        _ => Err(SqlError::new(UNDEFINED_FUNCTION, format!("function \"{text}\" does not exist"))),
     }
 }
 

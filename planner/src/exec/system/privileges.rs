@@ -3,6 +3,7 @@
 use meridian_proto::RoleId;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::role::{DATABASE_OID, ObjectClass, Privileges};
+use meridian_proto::sqlstate::{INVALID_CATALOG_NAME, INVALID_PARAMETER_VALUE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 
 use super::call::Gives::Flag;
 use super::call::Parameter::{Object, Text};
@@ -54,7 +55,8 @@ fn asked(arguments: &Arguments, known: &[&str]) -> Result<Vec<(String, bool)>, S
     let one = |privilege: &str| {
         let upper = privilege.trim().to_ascii_uppercase();
         let name = upper.trim_end_matches(" WITH GRANT OPTION").trim_end_matches(" WITH ADMIN OPTION");
-        let unknown = || SqlError::new("22023", format!("unrecognized privilege type: \"{}\"", privilege.trim()));
+        let unknown =
+            || SqlError::new(INVALID_PARAMETER_VALUE, format!("unrecognized privilege type: \"{}\"", privilege.trim()));
         let known = known.contains(&name).then(|| (name.to_owned(), name.len() < upper.len()));
         known.ok_or_else(unknown)
     };
@@ -74,7 +76,7 @@ fn actor(context: &Context, arguments: &Arguments, count: usize) -> Result<Actor
     }
     let oid = object(context, arguments, 0, CatalogType::Regrole)?.unwrap_or_default();
     let role = catalog.view.roles().find(|role| role.id == RoleId(oid));
-    let missing = || SqlError::new("42704", format!("role with OID {oid} does not exist"));
+    let missing = || SqlError::new(UNDEFINED_OBJECT, format!("role with OID {oid} does not exist"));
     role.map(|role| Actor::of_role(&catalog.view, &role)).ok_or_else(missing)
 }
 
@@ -128,7 +130,7 @@ fn on_column(context: &Context, arguments: &Arguments) -> Result<Value, SqlError
         (Some(name), _) if relation.columns.iter().any(|column| column.name == name) => true,
         (Some(name), _) => {
             let message = format!("column \"{name}\" of relation \"{}\" does not exist", relation.name);
-            return Err(SqlError::new("42703", message));
+            return Err(SqlError::new(UNDEFINED_COLUMN, message));
         }
         (None, number) => relation.columns.iter().any(|column| Some(i64::from(column.number)) == number),
     };
@@ -151,7 +153,7 @@ fn on_database(context: &Context, arguments: &Arguments) -> Result<Value, SqlErr
     let actor = actor(context, arguments, 3)?;
     match arguments.text(object_place(arguments)) {
         Some(name) if name != context.environment.database => {
-            Err(SqlError::new("3D000", format!("database \"{name}\" does not exist")))
+            Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{name}\" does not exist")))
         }
         _ => Ok(holds(context, &actor, DATABASE_OID, ObjectClass::Database, &asked).into()),
     }

@@ -10,6 +10,7 @@ use meridian_client::cluster::MetaClient;
 use meridian_proto::SqlType;
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::object::{ObjectKind, Sequence};
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 use tokio::time::Instant;
 
 use crate::error::SqlError;
@@ -31,7 +32,9 @@ pub(crate) fn sequence_table(catalog: &StatementCatalog, name: &Name) -> Option<
 
 async fn read(meta: MetaClient, oid: u32, sequence: Sequence) -> Result<Vec<Row>, SqlError> {
     let (reply, _) = meta.propose(Command::AdvanceSequence { oid, count: 0 }, Instant::now() + META_TIMEOUT).await?;
-    let Reply::Sequence(next) = reply else { return Err(SqlError::new("XX000", "the catalog gave no position")) };
+    let Reply::Sequence(next) = reply else {
+        return Err(SqlError::new(INTERNAL_ERROR, "the catalog gave no position"));
+    };
     let Sequence { start, increment, min, max, .. } = sequence;
     let (last, is_called) = match next.first.checked_sub(increment) {
         _ if next.count == 0 => (if increment > 0 { max } else { min }, true),

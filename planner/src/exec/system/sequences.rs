@@ -6,6 +6,7 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::TableId;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
+use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 
 use super::catalogs::PG_CLASS;
 use super::information_schema::yes_or_no;
@@ -145,7 +146,7 @@ pub(super) fn of_column(catalog: &StatementCatalog, table: u32, column: &str) ->
         && table.schema.position(column).is_none()
     {
         let message = format!("column \"{column}\" of relation \"{}\" does not exist", table.name);
-        return Err(SqlError::new("42703", message));
+        return Err(SqlError::new(UNDEFINED_COLUMN, message));
     }
     let is_its = |owned: &Owned| owned.table.0 == table && owned.column == column;
     Ok(owned(catalog).into_iter().find(is_its).map(|owned| owned.name))

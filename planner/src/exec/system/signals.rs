@@ -10,6 +10,7 @@ use datafusion::common::{Result, internal_err};
 use datafusion::logical_expr::async_udf::{AsyncScalarUDF, AsyncScalarUDFImpl};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_proto::role::SIGNAL_BACKEND;
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INTERNAL_ERROR, WARNING};
 use meridian_proto::wire::SignalSessionRequest;
 
 use crate::error::SqlError;
@@ -45,7 +46,7 @@ struct Signal {
 impl Signal {
     async fn answer(&self, pids: Vec<Option<i32>>) -> Result<ArrayRef, SqlError> {
         let peers =
-            self.catalog.activity.peers.as_ref().ok_or_else(|| SqlError::new("XX000", "there is no cluster"))?;
+            self.catalog.activity.peers.as_ref().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "there is no cluster"))?;
         Ok(match self.name {
             BLOCKING => Arc::new(blockers(peers, pids).await?),
             _ => Arc::new(self.send(peers, pids).await?),
@@ -71,17 +72,20 @@ impl Signal {
     fn check_privilege(&self, user: &str) -> Result<(), SqlError> {
         let (actor, role) = (&self.catalog.actor, self.catalog.view.role_by_name(user));
         if role.as_ref().is_some_and(|role| role.is_superuser) && !actor.is_superuser {
-            return Err(SqlError::new("42501", "must be a superuser to signal the session of a superuser"));
+            return Err(SqlError::new(
+                INSUFFICIENT_PRIVILEGE,
+                "must be a superuser to signal the session of a superuser",
+            ));
         }
         if actor.acts_as(SIGNAL_BACKEND) || role.is_some_and(|role| actor.acts_as(role.id)) {
             return Ok(());
         }
-        Err(SqlError::new("42501", "must be a member of the session's role or of pg_signal_backend"))
+        Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "must be a member of the session's role or of pg_signal_backend"))
     }
 
     fn warn_of_unknown(&self, pid: i32) {
         let message = format!("PID {pid} is not a PostgreSQL backend process");
-        let notice = Notice { severity: "WARNING", sqlstate: "01000".to_owned(), message, hint: None };
+        let notice = Notice { severity: "WARNING", sqlstate: WARNING.to_owned(), message, hint: None };
         self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 }

@@ -6,6 +6,7 @@ use axum::body::BodyDataStream;
 use bytes::Bytes;
 use futures::TryStreamExt;
 use meridian_client::v1::MESSAGE_BYTES_MAX;
+use meridian_proto::sqlstate::{CONNECTION_FAILURE, PROGRAM_LIMIT_EXCEEDED};
 use tokio::time::timeout;
 
 use super::Caller;
@@ -20,10 +21,13 @@ impl Caller {
     pub async fn reserve(&self, bytes: usize) -> Result<(), SqlError> {
         if bytes > MESSAGE_BYTES_MAX {
             let message = format!("a message exceeds the limit of {MESSAGE_BYTES_MAX} bytes");
-            return Err(SqlError::new("54000", message).with_hint("Send fewer rows at a time."));
+            return Err(SqlError::new(PROGRAM_LIMIT_EXCEEDED, message).with_hint("Send fewer rows at a time."));
         }
         // A message beyond the whole budget never fits, so its SQLSTATE must not invite a retry.
-        self.door.budget.check(bytes).map_err(|error| SqlError { sqlstate: "54000".to_owned(), ..error })?;
+        self.door
+            .budget
+            .check(bytes)
+            .map_err(|error| SqlError { sqlstate: PROGRAM_LIMIT_EXCEEDED.to_owned(), ..error })?;
         self.door.budget.cover(&mut *self.memory.lock().await, bytes.saturating_sub(SHARE_BYTES)).await
     }
 
@@ -35,13 +39,15 @@ impl Caller {
                     self.door.counters.bytes_received.add(bytes.as_ref().map_or(0, Bytes::len) as u64);
                     return Ok(bytes);
                 }
-                Ok(Err(error)) => return Err(SqlError::new("08006", format!("the request broke off: {error}"))),
+                Ok(Err(error)) => {
+                    return Err(SqlError::new(CONNECTION_FAILURE, format!("the request broke off: {error}")));
+                }
                 Err(_) if self.door.budget.is_awaited() && !self.memory.lock().await.is_empty() => {
                     return Err(self.door.budget.used_up());
                 }
                 Err(_) => {}
             }
         }
-        Err(SqlError::new("08006", "the client stopped sending its request"))
+        Err(SqlError::new(CONNECTION_FAILURE, "the client stopped sending its request"))
     }
 }

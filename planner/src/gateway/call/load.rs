@@ -4,6 +4,7 @@ use arrow::array::RecordBatch;
 use arrow::datatypes::{Field, Schema};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_NAME, INVALID_PARAMETER_VALUE, RAISE_EXCEPTION};
 
 use super::Call;
 use super::statements::only;
@@ -60,13 +61,13 @@ impl Call {
     pub async fn start_load(&mut self, table: &Name, schema: &Schema) -> Result<Target, SqlError> {
         let columns = schema.fields().iter().map(|field| identifier(field.name())).collect::<Result<Vec<_>, _>>()?;
         if columns.is_empty() {
-            return Err(SqlError::new("22023", "rows need at least one column"));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "rows need at least one column"));
         }
         let sql = format!("COPY {} ({}) FROM STDIN", qualified(table)?, columns.join(", "));
         self.session.begin_statement(Some(&sql));
         match self.session.run(only(self.session.parse(&sql)?)?, self.cancel.clone()).await? {
             Outcome::CopyIn(copy) => Ok(Target(copy.columns)),
-            _ => Err(SqlError::new("XX000", "COPY did not ask for rows")),
+            _ => Err(SqlError::new(INTERNAL_ERROR, "COPY did not ask for rows")),
         }
     }
 
@@ -91,7 +92,7 @@ impl Call {
 
 /// Whether an error is a data exception, a violated constraint, or raised by a trigger.
 fn is_about_row(error: &SqlError) -> bool {
-    error.sqlstate.starts_with("22") || error.sqlstate.starts_with("23") || error.sqlstate == "P0001"
+    error.sqlstate.starts_with("22") || error.sqlstate.starts_with("23") || error.sqlstate == RAISE_EXCEPTION
 }
 
 /// The columns of a CREATE TABLE for such rows.
@@ -114,7 +115,7 @@ fn identifier(name: &str) -> Result<String, SqlError> {
     if name.is_empty() || name.len() > NAME_BYTES_MAX || name.contains('\0') {
         let message =
             format!("name {} must have 1 to {NAME_BYTES_MAX} bytes, none of them zero", quote_identifier(name));
-        return Err(SqlError::new("42602", message));
+        return Err(SqlError::new(INVALID_NAME, message));
     }
     Ok(format!("\"{}\"", name.replace('"', "\"\"")))
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 use futures::future::BoxFuture;
 use futures::{FutureExt, TryFutureExt};
 use meridian_proto::role::Role;
+use meridian_proto::sqlstate::TRANSACTION_RESOLUTION_UNKNOWN;
 use tokio::sync::{Mutex, OwnedSemaphorePermit, oneshot};
 use tokio_util::sync::CancellationToken;
 
@@ -79,7 +80,9 @@ impl Caller {
         });
         Box::pin(async move {
             let _guard = guard;
-            task.await.unwrap_or_else(|error| Err(SqlError::new("08007", format!("the call was interrupted: {error}"))))
+            task.await.unwrap_or_else(|error| {
+                Err(SqlError::new(TRANSACTION_RESOLUTION_UNKNOWN, format!("the call was interrupted: {error}")))
+            })
         })
     }
 }

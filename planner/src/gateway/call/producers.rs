@@ -14,6 +14,10 @@ use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
 use meridian_client::v1::{BatchId, IngestResponse};
 use meridian_proto::role::{BOOTSTRAP, Role};
+use meridian_proto::sqlstate::{
+    DUPLICATE_SCHEMA, DUPLICATE_TABLE, INTERNAL_ERROR, INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE,
+    SERIALIZATION_FAILURE,
+};
 use prost::Message;
 use tokio_util::sync::CancellationToken;
 use tracing::warn;
@@ -52,13 +56,14 @@ impl Call {
         self.execute("SET TRANSACTION ISOLATION LEVEL READ COMMITTED", Vec::new()).await?;
         let is_new = self.fetch_as_owner(RECORD, record.clone()).await?.num_rows() == 1;
         let latest = self.fetch_as_owner(LATEST, record[..3].to_vec()).await?;
-        let unreadable = || SqlError::new("40001", "the record of the producer was changed meanwhile");
+        let unreadable = || SqlError::new(SERIALIZATION_FAILURE, "the record of the producer was changed meanwhile");
         let (sequence, response) = read_latest(&latest).ok_or_else(unreadable)?;
         let rows = response.rows_written + response.rejected.len() as u64;
         if sequence != id.sequence || rows != expected.rows_written {
             let message =
                 format!("producer \"{}\" has already written sequence {sequence} with {rows} rows", id.producer);
-            return Err(SqlError::new("55000", message).with_hint("Only the latest batch can be repeated."));
+            return Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, message)
+                .with_hint("Only the latest batch can be repeated."));
         }
         Ok((!is_new).then_some(IngestResponse { is_duplicate: true, ..response }))
     }
@@ -73,7 +78,7 @@ impl Call {
         let (true, Ok(sequence)) = (is_name, i64::try_from(id.sequence)) else {
             let message =
                 format!("a producer has 1 to {PRODUCER_BYTES_MAX} bytes of text, and a sequence is below 2^63");
-            return Err(SqlError::new("22023", message));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
         };
         let rejected = ScalarValue::from(response.rejected.len() as i64);
         let response = ScalarValue::Binary(Some(response.encode_to_vec()));
@@ -95,12 +100,12 @@ impl Call {
         for statement in CREATE {
             match maintain(&self.door, statement, &self.cancel).await {
                 // IF NOT EXISTS does not cover a creation at the same moment.
-                Err(error) if matches!(error.sqlstate.as_str(), "42P06" | "42P07") => {}
+                Err(error) if matches!(error.sqlstate.as_str(), DUPLICATE_SCHEMA | DUPLICATE_TABLE) => {}
                 created => created?,
             }
         }
         if !has_producers(&*self.door.newest_catalog().await?)? {
-            return Err(SqlError::new("40001", format!("table {SCHEMA}.{TABLE} is being created")));
+            return Err(SqlError::new(SERIALIZATION_FAILURE, format!("table {SCHEMA}.{TABLE} is being created")));
         }
         Ok(())
     }
@@ -123,7 +128,10 @@ fn has_producers(view: &CatalogView) -> Result<bool, SqlError> {
     let Some(table) = view.table_by_name(SCHEMA, TABLE) else { return Ok(false) };
     let owner = view.access(table.id.0).owner;
     if !view.roles().any(|role| role.id == owner && role.is_superuser) {
-        return Err(SqlError::new("55000", format!("table {SCHEMA}.{TABLE} must belong to a superuser")));
+        return Err(SqlError::new(
+            OBJECT_NOT_IN_PREREQUISITE_STATE,
+            format!("table {SCHEMA}.{TABLE} must belong to a superuser"),
+        ));
     }
     Ok(true)
 }
@@ -138,7 +146,7 @@ async fn maintain(door: &Arc<Door>, sql: &str, cancel: &CancellationToken) -> Re
 
 fn owner(door: &Door) -> Result<Arc<Role>, SqlError> {
     let role = door.context.cluster.catalog.current().roles().find(|role| role.id == BOOTSTRAP);
-    role.ok_or_else(|| SqlError::new("XX000", "the bootstrap role does not exist"))
+    role.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the bootstrap role does not exist"))
 }
 
 fn read_latest(rows: &RecordBatch) -> Option<(u64, IngestResponse)> {

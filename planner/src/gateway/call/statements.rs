@@ -10,6 +10,9 @@ use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryFutureExt, TryStreamExt};
 use meridian_client::v1::{size_bytes, slices};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{
+    CHARACTER_NOT_IN_REPERTOIRE, INTERNAL_ERROR, SYNTAX_ERROR, TRANSACTION_RESOLUTION_UNKNOWN,
+};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -82,7 +85,7 @@ impl Call {
         if !output.has_rows {
             output.withheld.push(RecordBatch::new_empty(output.schema.take().unwrap_or_else(|| export::schema(&[]))));
         }
-        let undelivered = |_| SqlError::new("08007", "the call was canceled after its commit");
+        let undelivered = |_| SqlError::new(TRANSACTION_RESOLUTION_UNKNOWN, "the call was canceled after its commit");
         self.release(&mut output).await.map_err(undelivered)?;
         Ok(count)
     }
@@ -105,7 +108,7 @@ impl Call {
     /// Runs a query of the gateway's own.
     pub async fn fetch(&mut self, sql: &str, parameters: Vec<ScalarValue>) -> Result<RecordBatch, SqlError> {
         let Outcome::Rows { columns, rows, .. } = self.start(sql, parameters).await? else {
-            return Err(SqlError::new("XX000", "a query returned no result"));
+            return Err(SqlError::new(INTERNAL_ERROR, "a query returned no result"));
         };
         let schema = export::schema(&columns);
         let batches: Vec<_> = rows.map(|batch| export::batch(&batch?, &columns, &schema)).try_collect().await?;
@@ -120,7 +123,10 @@ impl Call {
 
     fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
         if sql.contains('\0') {
-            return Err(SqlError::new("22021", "invalid byte sequence for encoding \"UTF8\": 0x00"));
+            return Err(SqlError::new(
+                CHARACTER_NOT_IN_REPERTOIRE,
+                "invalid byte sequence for encoding \"UTF8\": 0x00",
+            ));
         }
         let statements = self.session.parse(sql)?;
         let controls = |of: &Statement| {
@@ -226,6 +232,6 @@ fn has_returning(statement: &Statement) -> bool {
 
 pub(super) fn only(statements: Vec<Statement>) -> Result<Statement, SqlError> {
     let [statement] =
-        statements.try_into().map_err(|_| SqlError::new("42601", "parameters need exactly one statement"))?;
+        statements.try_into().map_err(|_| SqlError::new(SYNTAX_ERROR, "parameters need exactly one statement"))?;
     Ok(statement)
 }

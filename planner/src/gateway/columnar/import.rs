@@ -13,6 +13,7 @@ use bytes::BytesMut;
 use meridian_pgtypes::calendar::{DATE_DAYS_MAX, DATE_INFINITY, DATE_NEG_INFINITY, DAYS_MIN, TIMESTAMP_MIN_US};
 use meridian_pgtypes::{ColumnBuilder, Encoder, Format};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DATETIME_FIELD_OVERFLOW, NUMERIC_VALUE_OUT_OF_RANGE};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::types::SQL_TYPE_KEY;
 
@@ -37,7 +38,9 @@ pub fn natural_type(field: &Field) -> Result<SqlType, SqlError> {
         }
     }
     let (name, data_type) = (field.name(), field.data_type());
-    of(data_type).ok_or_else(|| SqlError::new("42804", format!("Arrow type {data_type} of \"{name}\" has no SQL type")))
+    of(data_type).ok_or_else(|| {
+        SqlError::new(DATATYPE_MISMATCH, format!("Arrow type {data_type} of \"{name}\" has no SQL type"))
+    })
 }
 
 /// The type of a new column. A result that is written back keeps its SQL types.
@@ -74,9 +77,10 @@ pub fn import(name: &str, array: &ArrayRef, wanted: &SqlType, format: &Format) -
         (Arrow::Date32 | Arrow::Date64, Sql::Date) => dates(array),
         (Arrow::Duration(_) | Arrow::Interval(_), Sql::Interval) => intervals(array),
         (Arrow::List(_) | Arrow::LargeList(_), Sql::Array(element)) => lists(name, array, element, format),
-        (given, _) => {
-            Err(SqlError::new("42804", format!("column \"{name}\" is of type {wanted} but its values are {given}")))
-        }
+        (given, _) => Err(SqlError::new(
+            DATATYPE_MISMATCH,
+            format!("column \"{name}\" is of type {wanted} but its values are {given}"),
+        )),
     }
 }
 
@@ -124,7 +128,7 @@ pub fn exactly(array: &ArrayRef, wanted: &SqlType) -> Result<ArrayRef, SqlError>
 fn whole_numbers(array: &ArrayRef, wanted: &SqlType) -> Result<ArrayRef, SqlError> {
     let floats = cast(array, &DataType::Float64)?;
     match floats.as_primitive::<Float64Type>().iter().flatten().find(|value| value.fract() != 0.0) {
-        Some(value) => Err(SqlError::new("22003", format!("{value} is no value of type {wanted}"))),
+        Some(value) => Err(SqlError::new(NUMERIC_VALUE_OUT_OF_RANGE, format!("{value} is no value of type {wanted}"))),
         None => exactly(&floats, wanted),
     }
 }
@@ -179,5 +183,8 @@ fn lists(name: &str, array: &ArrayRef, element: &SqlType, format: &Format) -> Re
 }
 
 fn out_of_range(wanted: &SqlType) -> SqlError {
-    SqlError::new(if wanted.arrow().is_temporal() { "22008" } else { "22003" }, format!("{wanted} out of range"))
+    SqlError::new(
+        if wanted.arrow().is_temporal() { DATETIME_FIELD_OVERFLOW } else { NUMERIC_VALUE_OUT_OF_RANGE },
+        format!("{wanted} out of range"),
+    )
 }

@@ -13,6 +13,7 @@ use arrow::ipc::convert::try_fb_to_schema;
 use arrow::ipc::reader::{read_dictionary, read_record_batch};
 use arrow::ipc::root_as_message;
 use bytes::{Buf, Bytes};
+use meridian_proto::sqlstate::{PROGRAM_LIMIT_EXCEEDED, PROTOCOL_VIOLATION};
 
 use super::import::natural_type;
 use crate::error::SqlError;
@@ -160,11 +161,11 @@ fn lengths(array: &dyn Array) -> Box<dyn Iterator<Item = usize> + '_> {
 fn check_size(bytes: usize) -> Result<(), SqlError> {
     if bytes > EXPANDED_BYTES_MAX {
         let message = format!("a batch expands to more than {EXPANDED_BYTES_MAX} bytes");
-        return Err(SqlError::new("54000", message).with_hint("Send fewer rows at a time."));
+        return Err(SqlError::new(PROGRAM_LIMIT_EXCEEDED, message).with_hint("Send fewer rows at a time."));
     }
     Ok(())
 }
 
 pub fn malformed(reason: impl std::fmt::Display) -> SqlError {
-    SqlError::new("08P01", format!("invalid Arrow data: {reason}"))
+    SqlError::new(PROTOCOL_VIOLATION, format!("invalid Arrow data: {reason}"))
 }

@@ -1,6 +1,10 @@
 //! SQL errors as gRPC statuses. The code serves any client; the SDK reads all fields from a trailer.
 
 use meridian_client::v1::{ERROR_TRAILER, ErrorReport};
+use meridian_proto::sqlstate::{
+    DATA_CORRUPTED, DUPLICATE_TABLE, INSUFFICIENT_PRIVILEGE, INVALID_CATALOG_NAME, INVALID_SCHEMA_NAME,
+    PROTOCOL_VIOLATION, QUERY_CANCELED, TRANSACTION_RESOLUTION_UNKNOWN, UNDEFINED_TABLE, UNIQUE_VIOLATION,
+};
 use prost::Message;
 use tonic::metadata::MetadataValue;
 use tonic::{Code, Status};
@@ -38,18 +42,18 @@ pub fn of_request(status: &Status) -> SqlError {
         Some(report) => {
             SqlError { detail: report.detail, hint: report.hint, ..SqlError::new(&report.sqlstate, report.message) }
         }
-        None => SqlError::new("08P01", status.message()),
+        None => SqlError::new(PROTOCOL_VIOLATION, status.message()),
     }
 }
 
 fn code(sqlstate: &str) -> Code {
     match (sqlstate, sqlstate.get(..2).unwrap_or_default()) {
-        ("42501", _) => Code::PermissionDenied,
-        ("42P01" | "3F000" | "3D000", _) => Code::NotFound,
-        ("42P07" | "23505", _) => Code::AlreadyExists,
-        ("57014", _) => Code::Cancelled,
-        ("08007", _) => Code::Unknown,
-        ("XX001", _) => Code::DataLoss,
+        (INSUFFICIENT_PRIVILEGE, _) => Code::PermissionDenied,
+        (UNDEFINED_TABLE | INVALID_SCHEMA_NAME | INVALID_CATALOG_NAME, _) => Code::NotFound,
+        (DUPLICATE_TABLE | UNIQUE_VIOLATION, _) => Code::AlreadyExists,
+        (QUERY_CANCELED, _) => Code::Cancelled,
+        (TRANSACTION_RESOLUTION_UNKNOWN, _) => Code::Unknown,
+        (DATA_CORRUPTED, _) => Code::DataLoss,
         (_, "28") => Code::Unauthenticated,
         (_, "0A") => Code::Unimplemented,
         (_, "40") => Code::Aborted,

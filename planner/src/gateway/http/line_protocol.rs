@@ -7,6 +7,10 @@ use arrow::array::{ArrayBuilder, ArrayRef, RecordBatch, TimestampMicrosecondArra
 use arrow::datatypes::DataType;
 use influxdb_line_protocol::{FieldValue, ParsedLine, parse_lines, split_lines};
 use meridian_client::Value;
+use meridian_proto::sqlstate::{
+    BAD_COPY_FILE_FORMAT, CHARACTER_NOT_IN_REPERTOIRE, DATETIME_FIELD_OVERFLOW, INVALID_PARAMETER_VALUE,
+    PROGRAM_LIMIT_EXCEEDED,
+};
 use meridian_proto::types::UTC;
 
 use super::points::{Group, Points, Skipped, TIME};
@@ -26,7 +30,8 @@ struct Lines {
 /// Lines without a timestamp get `now_us`.
 pub fn decode(body: &[u8], precision: Option<&str>, now_us: i64) -> Result<Points, SqlError> {
     let unit_ns = unit_ns(precision.unwrap_or_default())?;
-    let text = std::str::from_utf8(body).map_err(|error| SqlError::new("22021", format!("invalid body: {error}")))?;
+    let text = std::str::from_utf8(body)
+        .map_err(|error| SqlError::new(CHARACTER_NOT_IN_REPERTOIRE, format!("invalid body: {error}")))?;
     let (mut groups, mut skipped) = (HashMap::<Vec<u8>, Lines>::new(), Skipped::default());
     let mut column_count = 0;
     for (number, line) in (1..).zip(split_lines(text)) {
@@ -45,7 +50,10 @@ pub fn decode(body: &[u8], precision: Option<&str>, now_us: i64) -> Result<Point
             Err(error) => skipped.add(number, 1, error),
         }
         if column_count > COLUMNS_MAX {
-            return Err(SqlError::new("54000", "a request has too many different sets of tags and fields"));
+            return Err(SqlError::new(
+                PROGRAM_LIMIT_EXCEEDED,
+                "a request has too many different sets of tags and fields",
+            ));
         }
     }
     let mut groups = groups.into_values().map(Lines::finish).collect::<Result<Vec<_>, _>>()?;
@@ -123,7 +131,12 @@ fn unit_ns(precision: &str) -> Result<i128, SqlError> {
         "s" => 1_000_000_000,
         "m" => 60_000_000_000,
         "h" => 3_600_000_000_000,
-        _ => return Err(SqlError::new("22023", format!("precision \"{precision}\" is none of ns, us, ms, s, m, h"))),
+        _ => {
+            return Err(SqlError::new(
+                INVALID_PARAMETER_VALUE,
+                format!("precision \"{precision}\" is none of ns, us, ms, s, m, h"),
+            ));
+        }
     })
 }
 
@@ -135,12 +148,12 @@ fn malformed(error: influxdb_line_protocol::Error) -> SqlError {
         }
         other => other.to_string(),
     };
-    SqlError::new("22P04", message)
+    SqlError::new(BAD_COPY_FILE_FORMAT, message)
 }
 
 /// The range is that of nanoseconds in 64 bits, so a wrong precision creates no chunks in far years.
 fn time_us(count: i64, unit_ns: i128) -> Result<i64, SqlError> {
-    let time_ns =
-        i64::try_from(i128::from(count) * unit_ns).map_err(|_| SqlError::new("22008", "timestamp out of range"))?;
+    let time_ns = i64::try_from(i128::from(count) * unit_ns)
+        .map_err(|_| SqlError::new(DATETIME_FIELD_OVERFLOW, "timestamp out of range"))?;
     Ok(time_ns.div_euclid(1000))
 }

@@ -20,6 +20,9 @@ use axum::routing::post;
 use axum::{Extension, Router};
 use flate2::read::MultiGzDecoder;
 use futures::TryStreamExt;
+use meridian_proto::sqlstate::{
+    DATA_EXCEPTION, INSUFFICIENT_PRIVILEGE, INVALID_BINARY_REPRESENTATION, INVALID_SCHEMA_NAME, PROGRAM_LIMIT_EXCEEDED,
+};
 use serde_json::json;
 use tokio::task::spawn_blocking;
 use tokio::time::timeout;
@@ -70,7 +73,7 @@ async fn write(
     let points = spawn_blocking(|| decode(body)).await.map_err(invalid_body)??;
     let Skipped { count, first } = caller.run(|call| Box::pin(points::write(call, schema, points))).await?;
     let Some((origin, error)) = first else { return Ok(StatusCode::NO_CONTENT) };
-    Err(SqlError::new("22000", format!("partial write: {count} skipped, the first in {unit} {origin}: {error}")))
+    Err(SqlError::new(DATA_EXCEPTION, format!("partial write: {count} skipped, the first in {unit} {origin}: {error}")))
 }
 
 async fn read_body(caller: &Caller, request: Request) -> Result<Vec<u8>, SqlError> {
@@ -114,16 +117,16 @@ pub fn parameter(uri: &Uri, name: &str) -> Option<String> {
 }
 
 fn invalid_body(error: impl std::fmt::Display) -> SqlError {
-    SqlError::new("22P03", format!("invalid body: {error}"))
+    SqlError::new(INVALID_BINARY_REPRESENTATION, format!("invalid body: {error}"))
 }
 
 impl IntoResponse for SqlError {
     fn into_response(self) -> Response {
         let (status, code) = match (self.sqlstate.as_str(), self.sqlstate.get(..2).unwrap_or_default()) {
             (_, "28") => (StatusCode::UNAUTHORIZED, "unauthorized"),
-            ("42501", _) => (StatusCode::FORBIDDEN, "forbidden"),
-            ("3F000", _) => (StatusCode::NOT_FOUND, "not found"),
-            ("54000", _) => (StatusCode::PAYLOAD_TOO_LARGE, "request too large"),
+            (INSUFFICIENT_PRIVILEGE, _) => (StatusCode::FORBIDDEN, "forbidden"),
+            (INVALID_SCHEMA_NAME, _) => (StatusCode::NOT_FOUND, "not found"),
+            (PROGRAM_LIMIT_EXCEEDED, _) => (StatusCode::PAYLOAD_TOO_LARGE, "request too large"),
             (_, "0A") => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported media type"),
             (_, "08" | "40" | "53" | "55" | "57" | "72") => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
             (_, "58" | "XX") => (StatusCode::INTERNAL_SERVER_ERROR, "internal error"),

@@ -2,6 +2,9 @@
 //! the caller's privileges. Senders discard a refused request, so bad points are skipped and the others are kept.
 
 use arrow::array::RecordBatch;
+use meridian_proto::sqlstate::{
+    DUPLICATE_TABLE, INSUFFICIENT_PRIVILEGE, SERIALIZATION_FAILURE, TOO_MANY_COLUMNS, UNDEFINED_COLUMN, UNDEFINED_TABLE,
+};
 
 use crate::error::SqlError;
 use crate::exec::catalog::PUBLIC;
@@ -82,13 +85,13 @@ async fn insert(call: &mut Call, groups: &[(Name, Group)], mut skipped: Skipped)
 async fn prepare(call: &mut Call, table: &Name, rows: &RecordBatch) -> Result<(), SqlError> {
     for _ in 0..ATTEMPTS {
         let sql = match call.load(table, &rows.slice(0, 0)).await {
-            Err(error) if error.sqlstate == "42P01" => create_hypertable(table, rows)?,
-            Err(error) if error.sqlstate == "42703" => add_columns(table, rows)?,
+            Err(error) if error.sqlstate == UNDEFINED_TABLE => create_hypertable(table, rows)?,
+            Err(error) if error.sqlstate == UNDEFINED_COLUMN => add_columns(table, rows)?,
             result => return result.map(drop),
         };
         if let Err(error) = call.run_script(Script { sql, parameters: None }, Output::default()).await {
             call.session.on_error().await;
-            if !matches!(error.sqlstate.as_str(), "42P07" | "40001") {
+            if !matches!(error.sqlstate.as_str(), DUPLICATE_TABLE | SERIALIZATION_FAILURE) {
                 return Err(error);
             }
         }
@@ -109,5 +112,5 @@ fn add_columns(table: &Name, rows: &RecordBatch) -> Result<String, SqlError> {
 
 /// Whether the names or types of a group are at fault. Missing privileges fail the whole request instead.
 fn is_about_group(error: &SqlError) -> bool {
-    (error.sqlstate.starts_with("42") && error.sqlstate != "42501") || error.sqlstate == "54011"
+    (error.sqlstate.starts_with("42") && error.sqlstate != INSUFFICIENT_PRIVILEGE) || error.sqlstate == TOO_MANY_COLUMNS
 }

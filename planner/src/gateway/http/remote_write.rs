@@ -7,6 +7,7 @@ use arrow::array::{ArrayRef, Float64Builder, RecordBatch, StringBuilder, Timesta
 use arrow::datatypes::{Field, Schema};
 use bytes::Bytes;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{INVALID_BINARY_REPRESENTATION, PROGRAM_LIMIT_EXCEEDED};
 use meridian_proto::types::UTC;
 use prost::Message;
 use serde_json::{Map, Value};
@@ -66,7 +67,8 @@ struct Samples {
 }
 
 pub fn decode(body: Bytes, table: String) -> Result<Points, SqlError> {
-    let invalid = |error| SqlError::new("22P03", format!("invalid remote write request: {error}"));
+    let invalid =
+        |error| SqlError::new(INVALID_BINARY_REPRESENTATION, format!("invalid remote write request: {error}"));
     let (mut samples, mut skipped) = (Samples::default(), Skipped::default());
     for (number, series) in (1..).zip(WriteRequest::decode(body).map_err(invalid)?.series) {
         let series = Series::decode(series).map_err(invalid)?;
@@ -86,7 +88,10 @@ impl Samples {
         let (name, labels) = (name.as_str(), Value::Object(labels).to_string());
         self.bytes += series.samples.len() * (ROW_BYTES + name.map_or(0, str::len) + labels.len());
         if self.bytes > ROWS_BYTES_MAX {
-            return Err(SqlError::new("54000", format!("the samples expand to more than {ROWS_BYTES_MAX} bytes")));
+            return Err(SqlError::new(
+                PROGRAM_LIMIT_EXCEEDED,
+                format!("the samples expand to more than {ROWS_BYTES_MAX} bytes"),
+            ));
         }
         for sample in series.samples {
             self.times.append_value(sample.time_ms);

@@ -7,6 +7,10 @@ use std::time::Duration;
 
 use meridian_client::cluster::{CatalogView, Cluster};
 use meridian_proto::role::{BOOTSTRAP_NAME, Privileges, Role};
+use meridian_proto::sqlstate::{
+    INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION, INVALID_CATALOG_NAME, INVALID_PASSWORD,
+    TOO_MANY_CONNECTIONS,
+};
 use tokio::time::Instant;
 use tracing::{debug, info};
 
@@ -170,7 +174,10 @@ impl<'a> Login<'a> {
             }
             Some(Method::Password) => {
                 self.admission.throttle.note_failure(address, Instant::now());
-                return Err(SqlError::new("28P01", format!("password authentication failed for user \"{user}\"")));
+                return Err(SqlError::new(
+                    INVALID_PASSWORD,
+                    format!("password authentication failed for user \"{user}\""),
+                ));
             }
             Some(Method::Uncertified) => "certificate authentication failed",
             Some(Method::Reject) => "pg_hba.conf rejects connection",
@@ -178,11 +185,13 @@ impl<'a> Login<'a> {
         };
         let encryption = if is_encrypted { "SSL encryption" } else { "no encryption" };
         let message = format!("{why} for host \"{address}\", user \"{user}\", database \"{database}\", {encryption}");
-        Err(SqlError::new("28000", message))
+        Err(SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, message))
     }
 
     fn check_role(&self) -> Result<Arc<Role>, SqlError> {
-        let missing = || SqlError::new("28000", format!("role \"{}\" does not exist", self.visitor.user));
+        let missing = || {
+            SqlError::new(INVALID_AUTHORIZATION_SPECIFICATION, format!("role \"{}\" does not exist", self.visitor.user))
+        };
         let role = self.role.clone().ok_or_else(missing)?;
         check_limits(self.context, &self.view, &role, self.visitor.database)?;
         Ok(role)
@@ -202,22 +211,24 @@ fn valid_verifier(role: &Role) -> Option<Verifier> {
 fn check_limits(context: &GatewayContext, view: &CatalogView, role: &Role, database: &str) -> Result<(), SqlError> {
     let name = &role.name;
     if !role.can_login {
-        return Err(SqlError::new("28000", format!("role \"{name}\" is not permitted to log in")));
+        return Err(SqlError::new(
+            INVALID_AUTHORIZATION_SPECIFICATION,
+            format!("role \"{name}\" is not permitted to log in"),
+        ));
     }
     if database != DATABASE {
-        return Err(SqlError::new("3D000", format!("database \"{database}\" does not exist")));
+        return Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{database}\" does not exist")));
     }
     let access = view.access(meridian_proto::role::DATABASE_OID);
     let (held, _) = Actor::of_role(view, role).privileges(&access, meridian_proto::role::ObjectClass::Database);
     if !held.has(Privileges::CONNECT) {
         let detail = "User does not have CONNECT privilege.";
-        return Err(
-            SqlError::new("42501", format!("permission denied for database \"{database}\"")).with_detail(detail)
-        );
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, format!("permission denied for database \"{database}\""))
+            .with_detail(detail));
     }
     let open = || context.activity.clients().iter().filter(|(_, client)| client.user == *name).count();
     if role.connections_max.is_some_and(|max| open() >= max as usize) && !role.is_superuser {
-        return Err(SqlError::new("53300", format!("too many connections for role \"{name}\"")));
+        return Err(SqlError::new(TOO_MANY_CONNECTIONS, format!("too many connections for role \"{name}\"")));
     }
     Ok(())
 }

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 
+use meridian_proto::sqlstate::OUT_OF_MEMORY;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio::time::timeout;
 
@@ -44,7 +45,9 @@ impl Budget {
             return Ok(());
         }
         let detail = format!("It has {bytes} bytes; messages of all clients may take {} together.", self.bytes_max);
-        Err(SqlError::new("53200", "out of memory for a message of this length").with_detail(detail).with_hint(HINT))
+        Err(SqlError::new(OUT_OF_MEMORY, "out of memory for a message of this length")
+            .with_detail(detail)
+            .with_hint(HINT))
     }
 
     /// Takes more memory until `held` has at least `bytes`.
@@ -78,7 +81,7 @@ impl Budget {
 
     pub fn used_up(&self) -> SqlError {
         let detail = format!("Messages of all clients may take {} bytes together.", self.bytes_max);
-        SqlError::new("53200", "out of memory for messages of clients").with_detail(detail).with_hint(HINT)
+        SqlError::new(OUT_OF_MEMORY, "out of memory for messages of clients").with_detail(detail).with_hint(HINT)
     }
 }
 

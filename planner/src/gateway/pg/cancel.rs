@@ -15,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use datafusion::execution::memory_pool::{MemoryPool, MemoryReservation};
+use meridian_proto::sqlstate::{QUERY_CANCELED, TRANSACTION_RESOLUTION_UNKNOWN};
 use meridian_proto::{NodeId, wire};
 use rand::RngCore;
 use subtle::ConstantTimeEq;
@@ -31,9 +32,6 @@ use crate::supervision::Supervision;
 const CONNECTION_MASK: u32 = (1 << CONNECTION_BITS) - 1;
 /// Code that identifies a cancel request. It follows the length.
 pub const CANCEL_REQUEST: u32 = 80_877_102;
-
-/// SQLSTATE for an unknown outcome, "transaction_resolution_unknown".
-const OUTCOME_UNKNOWN: &str = "08007";
 
 /// The reason why a statement was cancelled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -262,7 +260,7 @@ impl Running {
     /// Replaces the error of a cancelled statement by the reason for the cancellation. The error for an unknown outcome
     /// is kept, since the client must not assume that the statement did nothing.
     pub fn explain(&self, error: SqlError) -> Failure {
-        if error.sqlstate == OUTCOME_UNKNOWN {
+        if error.sqlstate == TRANSACTION_RESOLUTION_UNKNOWN {
             return Failure::Error(error);
         }
         if let Some(error) = self.supervision.failure() {
@@ -292,7 +290,7 @@ impl Drop for Running {
 }
 
 fn canceled(by: &str) -> SqlError {
-    SqlError::new("57014", format!("canceling statement due to {by}"))
+    SqlError::new(QUERY_CANCELED, format!("canceling statement due to {by}"))
 }
 
 /// Locks a mutex, also after a panic of another thread. The data is valid then, too.
@@ -346,7 +344,7 @@ mod tests {
         assert!(cancel(&registered, &registered.secret));
         assert!(running.token().is_cancelled());
         assert_eq!(explained(&running), "canceling statement due to user request");
-        assert_eq!(explained_as(&running, OUTCOME_UNKNOWN), "own");
+        assert_eq!(explained_as(&running, TRANSACTION_RESOLUTION_UNKNOWN), "own");
     }
 
     #[test]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use bytes::{Bytes, BytesMut};
 use meridian_pgtypes::copy::{CopyDecoder, CopyError, CopyFormat};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, QUERY_CANCELED};
 use tokio::sync::mpsc::{self, Receiver, Sender, error::TrySendError};
 
 use super::backend;
@@ -79,7 +80,7 @@ async fn transfer(
     let mut stored = std::pin::pin!(store(session, batches));
     tokio::select! {
         biased;
-        () = running.stopped() => return Err(running.explain(SqlError::new("57014", "canceling statement"))),
+        () = running.stopped() => return Err(running.explain(SqlError::new(QUERY_CANCELED, "canceling statement"))),
         // This future can only end with an error before all data was sent.
         error = &mut stored => return Err(ended_early(error, running)),
         fed = feed(wire, block_sender) => fed?,
@@ -92,7 +93,7 @@ fn ended_early(stored: Result<(), SqlError>, running: &Running) -> Failure {
 }
 
 fn decoder_lost() -> SqlError {
-    SqlError::new("XX000", "internal error: the COPY decoder ended before its data")
+    SqlError::new(INTERNAL_ERROR, "internal error: the COPY decoder ended before its data")
 }
 
 /// Passes the client's data to the decoder until CopyDone.
@@ -115,7 +116,7 @@ async fn feed(wire: &mut Wire, blocks: Sender<Bytes>) -> Result<(), Failure> {
                 return Ok(());
             }
             CopyStep::Failed(reason) => {
-                return Err(SqlError::new("57014", format!("COPY from stdin failed: {reason}")).into());
+                return Err(SqlError::new(QUERY_CANCELED, format!("COPY from stdin failed: {reason}")).into());
             }
         }
     }

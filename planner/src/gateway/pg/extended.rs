@@ -12,6 +12,10 @@ use bytes::Bytes;
 use datafusion::common::ScalarValue;
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{
+    DUPLICATE_CURSOR, DUPLICATE_PREPARED_STATEMENT, INVALID_CURSOR_NAME, INVALID_SQL_STATEMENT_NAME,
+    OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR,
+};
 use tokio_util::sync::CancellationToken;
 
 use super::backend;
@@ -37,14 +41,18 @@ impl Connection<'_> {
         if name.is_empty() {
             self.unnamed = None;
         } else if self.empty.contains(&name) || self.session.find_prepared(&name).is_ok() {
-            return Err(SqlError::new("42P05", format!("prepared statement \"{name}\" already exists")).into());
+            return Err(SqlError::new(
+                DUPLICATE_PREPARED_STATEMENT,
+                format!("prepared statement \"{name}\" already exists"),
+            )
+            .into());
         }
         self.session.begin_statement(Some(sql));
         let running = self.start(CancellationToken::new());
         let (mut statements, tree) = running.parse(|| self.session.parse(sql))?;
         if statements.len() > 1 {
             let message = "cannot insert multiple commands into a prepared statement";
-            return Err(SqlError::new("42601", message).into());
+            return Err(SqlError::new(SYNTAX_ERROR, message).into());
         }
         let prepared = match statements.pop() {
             None => None,
@@ -87,7 +95,7 @@ impl Connection<'_> {
 
     pub(super) fn find(&self, name: &str) -> Result<Saved, SqlError> {
         if name.is_empty() {
-            let missing = || SqlError::new("26000", "unnamed prepared statement does not exist");
+            let missing = || SqlError::new(INVALID_SQL_STATEMENT_NAME, "unnamed prepared statement does not exist");
             return self.unnamed.clone().ok_or_else(missing);
         }
         if self.empty.contains(name) {
@@ -101,7 +109,7 @@ impl Connection<'_> {
     pub(super) fn bind(&mut self, bind: Bind, held: Held) -> Result<(), Failure> {
         let saved = self.find(&bind.statement)?;
         if !bind.portal.is_empty() && self.portals.contains_key(&bind.portal) {
-            return Err(SqlError::new("42P03", format!("cursor \"{}\" already exists", bind.portal)).into());
+            return Err(SqlError::new(DUPLICATE_CURSOR, format!("cursor \"{}\" already exists", bind.portal)).into());
         }
         let values = self.read_parameters(&saved, &bind)?;
         if let Some(columns) = saved.columns() {
@@ -225,7 +233,11 @@ impl Connection<'_> {
                 portal.state = PortalState::Exhausted(source);
             }
             PortalState::Done => {
-                return Err(SqlError::new("55000", format!("portal \"{name}\" cannot be run")).into());
+                return Err(SqlError::new(
+                    OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    format!("portal \"{name}\" cannot be run"),
+                )
+                .into());
             }
         }
         if before != TransactionStatus::Idle && self.session.transaction_status() == TransactionStatus::Idle {
@@ -357,7 +369,7 @@ pub(super) fn in_parameter(mut error: SqlError, portal: &str, number: usize) -> 
 }
 
 fn no_portal(name: &str) -> SqlError {
-    SqlError::new("34000", format!("portal \"{name}\" does not exist"))
+    SqlError::new(INVALID_CURSOR_NAME, format!("portal \"{name}\" does not exist"))
 }
 
 fn result_formats(codes: &[i16], column_count: usize) -> Result<Vec<bool>, SqlError> {

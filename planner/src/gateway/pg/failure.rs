@@ -2,6 +2,8 @@
 
 use std::io;
 
+use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, PROTOCOL_VIOLATION};
+
 use crate::error::SqlError;
 
 /// The end of a connection.
@@ -47,10 +49,10 @@ impl From<io::Error> for Failure {
 
 /// Error 08P01 for a violation of the protocol.
 pub fn violation(message: impl Into<String>) -> SqlError {
-    SqlError::new("08P01", message)
+    SqlError::new(PROTOCOL_VIOLATION, message)
 }
 
 /// Error 57P01 for clients that are connected during a shutdown.
 pub fn shutting_down() -> SqlError {
-    SqlError::new("57P01", "terminating connection due to administrator command")
+    SqlError::new(ADMIN_SHUTDOWN, "terminating connection due to administrator command")
 }

@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use meridian_pgtypes::Encoding;
+use meridian_proto::sqlstate::CHARACTER_NOT_IN_REPERTOIRE;
 
 use super::budget::Held;
 use super::failure::violation;
@@ -229,7 +230,7 @@ pub fn utf8(bytes: &[u8]) -> Result<&str, SqlError> {
         let bad = &bytes[error.valid_up_to()..];
         let shown = bad.iter().take(error.error_len().unwrap_or(bad.len()).max(1));
         let shown = shown.map(|byte| format!("0x{byte:02x}")).collect::<Vec<_>>().join(" ");
-        SqlError::new("22021", format!("invalid byte sequence for encoding \"UTF8\": {shown}"))
+        SqlError::new(CHARACTER_NOT_IN_REPERTOIRE, format!("invalid byte sequence for encoding \"UTF8\": {shown}"))
     })
 }
 

@@ -3,6 +3,7 @@
 use std::future;
 use std::time::Duration;
 
+use meridian_proto::sqlstate::{IDLE_IN_TRANSACTION_SESSION_TIMEOUT, IDLE_SESSION_TIMEOUT};
 use tokio::time::{Instant, sleep_until};
 
 use crate::error::SqlError;
@@ -26,9 +27,12 @@ impl IdleLimit {
 
     fn error(self) -> SqlError {
         if self.is_in_transaction {
-            SqlError::new("25P03", "terminating connection due to idle-in-transaction timeout")
+            SqlError::new(
+                IDLE_IN_TRANSACTION_SESSION_TIMEOUT,
+                "terminating connection due to idle-in-transaction timeout",
+            )
         } else {
-            SqlError::new("57P05", "terminating connection due to idle-session timeout")
+            SqlError::new(IDLE_SESSION_TIMEOUT, "terminating connection due to idle-session timeout")
         }
     }
 }

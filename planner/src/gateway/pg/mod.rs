@@ -42,6 +42,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::FutureExt;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 use tokio::time::{Instant, sleep, timeout_at};
@@ -163,7 +164,7 @@ async fn serve(door: Arc<Door>, stream: TcpStream, peer: SocketAddr, crowded: bo
         Ok(Err(ended)) => ended,
         Err(_) => {
             error!(%peer, "a connection panicked; it is closed, the others go on");
-            Ended::Fatal(SqlError::new("XX000", "internal error: the connection's task panicked"))
+            Ended::Fatal(SqlError::new(INTERNAL_ERROR, "internal error: the connection's task panicked"))
         }
     };
     if let Ended::Fatal(error) = ended {

@@ -7,6 +7,7 @@ use bytes::Bytes;
 use datafusion::common::ScalarValue;
 use meridian_pgtypes::{Format, ValueError, from_binary, from_text};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR};
 
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
@@ -101,7 +102,7 @@ pub fn read_parameter(
         return Ok(value);
     }
     let message = || format!("parameter of type {sent} cannot be taken as {wanted}");
-    cast_value(&value, wanted, format).map_err(|_| SqlError::new("42804", message()))
+    cast_value(&value, wanted, format).map_err(|_| SqlError::new(DATATYPE_MISMATCH, message()))
 }
 
 /// Reads the most common parameters without building an array for each.
@@ -133,7 +134,7 @@ fn as_integers(array: &[u8]) -> Vec<u8> {
 }
 
 fn internal(error: &datafusion::error::DataFusionError) -> SqlError {
-    SqlError::new("XX000", format!("internal error: {error}"))
+    SqlError::new(INTERNAL_ERROR, format!("internal error: {error}"))
 }
 
 impl From<ValueError> for SqlError {

@@ -4,6 +4,7 @@ use arrow::array::RecordBatch;
 use bytes::BytesMut;
 use futures::StreamExt;
 use meridian_pgtypes::{ColumnWriter, DataRowWriter, Encoder, Encoding, Format};
+use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 
 use super::cancel::Running;
 use super::failure::Failure;
@@ -114,7 +115,7 @@ impl RowEncoder {
     ) -> Result<Self, SqlError> {
         if batch.num_columns() != columns.len() || binary.len() != columns.len() {
             let message = format!("internal error: a row of {} columns for {}", batch.num_columns(), columns.len());
-            return Err(SqlError::new("XX000", message));
+            return Err(SqlError::new(INTERNAL_ERROR, message));
         }
         let values = columns.iter().zip(batch.columns()).map(|(of, array)| Encoder::new(&of.sql_type, array, format));
         let writers = values.zip(binary).map(|(values, &is_binary)| ColumnWriter { values, is_binary });
@@ -160,7 +161,7 @@ pub fn resolve_formats(codes: &[i16], count: usize) -> Result<Option<Vec<bool>>,
     let is_binary = |code: &i16| match code {
         0 => Ok(false),
         1 => Ok(true),
-        other => Err(SqlError::new("22023", format!("unsupported format code: {other}"))),
+        other => Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("unsupported format code: {other}"))),
     };
     match codes {
         [] => Ok(Some(vec![false; count])),

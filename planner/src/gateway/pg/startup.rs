@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use bytes::BufMut;
 use meridian_proto::role::Role;
+use meridian_proto::sqlstate::{CANNOT_CONNECT_NOW, INVALID_AUTHORIZATION_SPECIFICATION, TOO_MANY_CONNECTIONS};
 use meridian_proto::wire::SignalSessionRequest;
 use tokio::time::timeout;
 use tracing::debug;
@@ -165,7 +166,10 @@ fn read_startup(version: u32, body: &[u8]) -> Result<Startup, SqlError> {
         }
     }
     if startup.user.is_empty() {
-        return Err(SqlError::new("28000", "no PostgreSQL user name specified in startup packet"));
+        return Err(SqlError::new(
+            INVALID_AUTHORIZATION_SPECIFICATION,
+            "no PostgreSQL user name specified in startup packet",
+        ));
     }
     if startup.database.is_empty() {
         startup.database.clone_from(&startup.user);
@@ -239,11 +243,11 @@ fn grant_version(asked: u32) -> u32 {
 }
 
 pub fn too_many() -> SqlError {
-    SqlError::new("53300", "sorry, too many clients already")
+    SqlError::new(TOO_MANY_CONNECTIONS, "sorry, too many clients already")
 }
 
 fn going_down() -> SqlError {
-    SqlError::new("57P03", "the database system is shutting down")
+    SqlError::new(CANNOT_CONNECT_NOW, "the database system is shutting down")
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use meridian_proto::sqlstate::TOO_MANY_CONNECTIONS;
 use tokio::time::Instant;
 
 use crate::error::SqlError;
@@ -92,7 +93,7 @@ impl Drop for Pending<'_> {
 }
 
 fn too_many(address: IpAddr) -> SqlError {
-    SqlError::new("53300", format!("too many logins at a time from host \"{address}\""))
+    SqlError::new(TOO_MANY_CONNECTIONS, format!("too many logins at a time from host \"{address}\""))
 }
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -5,6 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use meridian_proto::sqlstate::CANNOT_CONNECT_NOW;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::{JoinHandle, JoinSet};
 use tokio::time::{sleep, timeout};
@@ -96,7 +97,7 @@ async fn answer(client: TcpStream, identity: Option<Identity>, reason: impl Fn()
 }
 
 fn starting_up() -> SqlError {
-    SqlError::new("57P03", "the database system is starting up")
+    SqlError::new(CANNOT_CONNECT_NOW, "the database system is starting up")
 }
 
 #[cfg(test)]

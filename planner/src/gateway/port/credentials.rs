@@ -5,6 +5,7 @@ use axum::http::request::Parts;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD_NO_PAD;
 use meridian_proto::role::BOOTSTRAP_NAME;
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, INVALID_AUTHORIZATION_SPECIFICATION};
 
 use crate::error::SqlError;
 use crate::gateway::http::parameter;
@@ -13,13 +14,18 @@ use crate::gateway::http::parameter;
 pub fn credentials(head: &Parts) -> Result<(String, String), SqlError> {
     // Any web page can make a browser post to its own machine, whose clients are trusted by default.
     if head.headers.contains_key(ORIGIN) {
-        return Err(SqlError::new("42501", "requests from web pages are not accepted"));
+        return Err(SqlError::new(INSUFFICIENT_PRIVILEGE, "requests from web pages are not accepted"));
     }
     let Some(header) = head.headers.get(AUTHORIZATION) else {
         let user = parameter(&head.uri, "u").unwrap_or_else(|| BOOTSTRAP_NAME.to_owned());
         return Ok((user, parameter(&head.uri, "p").unwrap_or_default()));
     };
-    let invalid = || SqlError::new("28000", "the authorization must be \"Basic ...\" or \"Token role:password\"");
+    let invalid = || {
+        SqlError::new(
+            INVALID_AUTHORIZATION_SPECIFICATION,
+            "the authorization must be \"Basic ...\" or \"Token role:password\"",
+        )
+    };
     read_header(header.as_bytes()).ok_or_else(invalid)
 }
 

@@ -19,6 +19,7 @@ use futures::FutureExt;
 use hyper_util::rt::{TokioExecutor, TokioIo, TokioTimer};
 use hyper_util::server::conn::auto::Builder;
 use hyper_util::service::TowerToHyperService;
+use meridian_proto::sqlstate::TOO_MANY_CONNECTIONS;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
@@ -145,7 +146,7 @@ impl Port {
     async fn admit(&self, peer: &Arc<Peer>, head: &Parts) -> Result<Arc<Caller>, SqlError> {
         let turn = Arc::clone(&self.turns)
             .try_acquire_owned()
-            .map_err(|_| SqlError::new("53300", "too many calls at once"))?;
+            .map_err(|_| SqlError::new(TOO_MANY_CONNECTIONS, "too many calls at once"))?;
         let (user, password) = credentials(head)?;
         Ok(Arc::new(Caller {
             door: Arc::clone(&self.door),

@@ -5,6 +5,10 @@ use std::sync::Arc;
 use meridian_proto::ColumnId;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Comment, Object, ObjectKind, StoredRoutine};
+use meridian_proto::sqlstate::{
+    DUPLICATE_FUNCTION, INVALID_FUNCTION_DEFINITION, UNDEFINED_COLUMN, UNDEFINED_FUNCTION, UNDEFINED_OBJECT,
+    UNDEFINED_TABLE, WARNING, WRONG_OBJECT_TYPE,
+};
 
 use super::dependents::is_called_by_name;
 use super::frame::Frame;
@@ -37,7 +41,7 @@ impl Session {
                 let mut objects = Vec::new();
                 for name in names {
                     match owned_routine(&catalog, name) {
-                        Err(error) if ["42883", "42704"].contains(&error.sqlstate.as_str()) => {
+                        Err(error) if [UNDEFINED_FUNCTION, UNDEFINED_OBJECT].contains(&error.sqlstate.as_str()) => {
                             self.skip_if(*if_exists, error)?
                         }
                         found => objects.push(found?),
@@ -71,7 +75,7 @@ impl Session {
         }
         if self.planning(catalog).is_built_in(&routine.name.name) {
             let message = format!("a built-in function has the same name; call this one as {}", routine.path());
-            self.notice("WARNING", "01000", message);
+            self.notice("WARNING", WARNING, message);
         }
         if self.settings().is_on("check_function_bodies") {
             self.check_body(&callee).await?;
@@ -97,7 +101,7 @@ impl Session {
             Ok((_, columns)) if callee.result != Declared::Void && columns.len() != callee.columns().len() => {
                 Err(invalid("return type mismatch: the function's query has another number of columns"))
             }
-            Err(error) if ["42P01", "42703"].contains(&error.sqlstate.as_str()) => {
+            Err(error) if [UNDEFINED_TABLE, UNDEFINED_COLUMN].contains(&error.sqlstate.as_str()) => {
                 Err(SqlError { position: None, ..error })
             }
             // Other errors may come from the NULLs that stand for the arguments.
@@ -213,7 +217,7 @@ fn check_parameters(parameters: &[Parameter]) -> Result<(), SqlError> {
 
 fn check_replacement(old: &Callee, new: &Callee) -> Result<(), SqlError> {
     if old.routine.is_procedure != new.routine.is_procedure {
-        return Err(SqlError::new("42809", "cannot change routine kind"));
+        return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot change routine kind"));
     }
     if (&old.result, old.routine.returns_set) != (&new.result, new.routine.returns_set) {
         return Err(invalid("cannot change return type of existing function").with_hint("Drop it first."));
@@ -231,9 +235,12 @@ fn owned_routine(catalog: &StatementCatalog, name: &RoutineName) -> Result<Arc<O
 }
 
 fn exists(routine: &Routine) -> SqlError {
-    SqlError::new("42723", format!("function \"{}\" already exists with same argument types", routine.name.name))
+    SqlError::new(
+        DUPLICATE_FUNCTION,
+        format!("function \"{}\" already exists with same argument types", routine.name.name),
+    )
 }
 
 fn invalid(message: impl Into<String>) -> SqlError {
-    SqlError::new("42P13", message)
+    SqlError::new(INVALID_FUNCTION_DEFINITION, message)
 }

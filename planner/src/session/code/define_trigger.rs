@@ -8,6 +8,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::command::Command;
 use meridian_proto::object::{Object, ObjectKind, Trigger, TriggerEvent};
 use meridian_proto::role::Privileges;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_OBJECT, INVALID_OBJECT_DEFINITION, UNDEFINED_OBJECT};
 use meridian_proto::table_lock::LockMode;
 
 use super::frame::{Frame, Variable};
@@ -35,7 +36,10 @@ impl Session {
         let callee = catalog.callee(&*catalog.find_routine(&function)?)?;
         catalog.check_execute(&callee, &self.role_name())?;
         if callee.result != Declared::Trigger {
-            return Err(SqlError::new("42P17", format!("function {} must return type trigger", create.function.name)));
+            return Err(SqlError::new(
+                INVALID_OBJECT_DEFINITION,
+                format!("function {} must return type trigger", create.function.name),
+            ));
         }
         if catalog.overlay.temporary == callee.routine.name.schema
             && catalog.overlay.temporary.as_ref() != Some(&table.namespace)
@@ -66,7 +70,7 @@ impl Session {
             let (row, event) = [("OLD", TriggerEvent::Insert), ("NEW", TriggerEvent::Delete)][hole.reference.variable];
             if trigger.fires_on(event) || !trigger.is_for_rows {
                 return Err(SqlError::new(
-                    "42P17",
+                    INVALID_OBJECT_DEFINITION,
                     format!("this trigger's WHEN condition cannot reference {row} values"),
                 ));
             }
@@ -74,7 +78,7 @@ impl Session {
         let query = parse_query_text(&self.filled(&frame, &condition)?)?;
         match self.describe_query(&query, &[]).await?.1.as_slice() {
             [column] if column.sql_type == SqlType::Bool => Ok(()),
-            _ => Err(SqlError::new("42804", "argument of WHEN must be type boolean")),
+            _ => Err(SqlError::new(DATATYPE_MISMATCH, "argument of WHEN must be type boolean")),
         }
     }
 
@@ -93,7 +97,7 @@ impl Session {
         catalog.check_table_owner(&table)?;
         if let Some(name) = name.filter(|name| find(catalog, &table, name).is_none()) {
             let message = format!("trigger \"{name}\" for table \"{}\" does not exist", table.name);
-            return self.skip_if(if_exists, SqlError::new("42704", message));
+            return self.skip_if(if_exists, SqlError::new(UNDEFINED_OBJECT, message));
         }
         let mode = match change {
             TriggerChange::Comment(_) => None,
@@ -169,5 +173,5 @@ fn stored(oid: u32, trigger: Trigger, table: &Table) -> Object {
 }
 
 fn exists(name: &str, table: &Table) -> SqlError {
-    SqlError::new("42710", format!("trigger \"{name}\" for relation \"{}\" already exists", table.name))
+    SqlError::new(DUPLICATE_OBJECT, format!("trigger \"{name}\" for relation \"{}\" already exists", table.name))
 }

@@ -5,6 +5,10 @@ use arrow::array::Array;
 use meridian_pgtypes::Format;
 use meridian_proto::NodeId;
 use meridian_proto::catalog::NodeRole;
+use meridian_proto::sqlstate::{
+    ACTIVE_SQL_TRANSACTION, DUPLICATE_FUNCTION, DUPLICATE_OBJECT, DUPLICATE_SCHEMA, DUPLICATE_TABLE,
+    INVALID_PARAMETER_VALUE, QUERY_CANCELED, SERIALIZATION_FAILURE, SUCCESSFUL_COMPLETION, UNDEFINED_OBJECT,
+};
 
 use super::frame::{Frame, Rows, Value};
 use crate::error::SqlError;
@@ -14,7 +18,7 @@ use crate::sql::code::program::Sql;
 use crate::sql::statement::Statement;
 
 /// Errors for objects that exist. Scripts create an object on the access node, and then again on the data nodes.
-const DUPLICATES: [&str; 4] = ["42710", "42P06", "42P07", "42723"];
+const DUPLICATES: [&str; 4] = [DUPLICATE_OBJECT, DUPLICATE_SCHEMA, DUPLICATE_TABLE, DUPLICATE_FUNCTION];
 
 impl Session {
     /// The procedure fails at the first error. The function returns results and errors as rows.
@@ -22,10 +26,13 @@ impl Session {
         let [query, names, transactional] = [0, 1, 2].map(|place| self.scalar_of(frame.variables[place].value.clone()));
         let statements = self.parse(&query.shown(&Format::default()).unwrap_or_default())?;
         if statements.is_empty() {
-            return Err(SqlError::new("22023", "empty command string"));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "empty command string"));
         }
         if !transactional.is_true() && !self.open_mut()?.implicit {
-            return Err(SqlError::new("25001", "distributed_exec cannot run inside a transaction block"));
+            return Err(SqlError::new(
+                ACTIVE_SQL_TRANSACTION,
+                "distributed_exec cannot run inside a transaction block",
+            ));
         }
         self.code.level.may_commit = false;
         let nodes = self.listed_nodes(&names)?;
@@ -73,11 +80,12 @@ impl Session {
         let names: Option<Vec<String>> =
             (0..names.values.len()).map(|row| names.row(row).shown(&Format::default())).collect();
         let invalid = || {
-            SqlError::new("22023", "invalid data nodes list").with_detail("The list must not be empty or contain NULL.")
+            SqlError::new(INVALID_PARAMETER_VALUE, "invalid data nodes list")
+                .with_detail("The list must not be empty or contain NULL.")
         };
         let names = names.filter(|names| !names.is_empty()).ok_or_else(invalid)?;
         if let Some(unknown) = names.iter().find(|name| nodes.iter().all(|(_, known)| known != *name)) {
-            return Err(SqlError::new("42704", format!("server \"{unknown}\" does not exist")));
+            return Err(SqlError::new(UNDEFINED_OBJECT, format!("server \"{unknown}\" does not exist")));
         }
         nodes.retain(|(_, name)| names.contains(name));
         Ok(nodes)
@@ -98,7 +106,7 @@ impl Session {
 
     fn tell_result(&mut self, node: Option<&str>, result: Result<Rows, SqlError>) -> Result<(), SqlError> {
         match (node, result) {
-            (Some(node), Ok(rows)) => self.notice("NOTICE", "00000", format!("[{node}]: {}", rows.tag)),
+            (Some(node), Ok(rows)) => self.notice("NOTICE", SUCCESSFUL_COMPLETION, format!("[{node}]: {}", rows.tag)),
             (Some(node), Err(error)) => {
                 return Err(SqlError { message: format!("[{node}]: {}", error.message), position: None, ..error });
             }
@@ -118,7 +126,9 @@ impl Session {
     ) -> Result<(), SqlError> {
         let rows = match result {
             Ok(rows) => rows,
-            Err(error) if ["57014", "40001"].contains(&error.sqlstate.as_str()) => return Err(error),
+            Err(error) if [QUERY_CANCELED, SERIALIZATION_FAILURE].contains(&error.sqlstate.as_str()) => {
+                return Err(error);
+            }
             Err(error) => {
                 return self.return_rows(
                     frame,

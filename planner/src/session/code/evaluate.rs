@@ -13,6 +13,10 @@ use futures::future::BoxFuture;
 use meridian_hyperfunctions::quote_identifier;
 use meridian_pgtypes::{ColumnBuilder, Format};
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{
+    ACTIVE_SQL_TRANSACTION, CARDINALITY_VIOLATION, DATATYPE_MISMATCH, FEATURE_NOT_SUPPORTED, INTERNAL_ERROR,
+    NULL_VALUE_NOT_ALLOWED,
+};
 use tracing::debug;
 
 use super::frame::{Frame, Record, Rows, Value};
@@ -61,7 +65,10 @@ impl Session {
     /// be durable before the caller drops their chunks.
     async fn run_refresh(&mut self, call: &Statement) -> Result<Rows, SqlError> {
         if !self.code.level.may_commit {
-            return Err(SqlError::new("25001", "refresh_continuous_aggregate() cannot run inside a transaction block"));
+            return Err(SqlError::new(
+                ACTIVE_SQL_TRANSACTION,
+                "refresh_continuous_aggregate() cannot run inside a transaction block",
+            ));
         }
         self.next_transaction(true).await?;
         let rows = self.run_nested(call).await?;
@@ -137,7 +144,8 @@ impl Session {
             Source::Static(sql) => self.filled(frame, sql)?,
             Source::Dynamic { text, using } => {
                 let text = self.evaluate_text(frame, text).await?;
-                let text = text.ok_or_else(|| SqlError::new("22004", "query string argument of EXECUTE is null"))?;
+                let text = text
+                    .ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, "query string argument of EXECUTE is null"))?;
                 let mut values = Frame::default();
                 for (number, sql) in (1..).zip(using) {
                     values.declare(&format!("${number}"), self.evaluate(frame, sql).await?);
@@ -184,7 +192,7 @@ impl Session {
         match (rows.count, rows.columns.len()) {
             (0 | 1, 1) => Ok(Value::Scalar(rows.record(0).values.remove(0))),
             (0 | 1, _) => Ok(Value::Record(rows.record(0))),
-            _ => Err(SqlError::new("21000", "query returned more than one row")),
+            _ => Err(SqlError::new(CARDINALITY_VIOLATION, "query returned more than one row")),
         }
     }
 
@@ -221,7 +229,7 @@ impl Session {
         let value = self.evaluate_scalar(frame, sql).await?;
         self.convert(value, &SqlType::Int4.into())?
             .as_integer()
-            .ok_or_else(|| SqlError::new("22004", format!("{what} cannot be null")))
+            .ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, format!("{what} cannot be null")))
     }
 
     /// Evaluates an expression over variables with `rows` values each; `None` if it needs a query.
@@ -233,7 +241,7 @@ impl Session {
         })?;
         match self.compute_over(text, &inputs, rows) {
             // Some functions take only constants for some of their arguments.
-            Err(error) if ["XX000", "0A000"].contains(&error.sqlstate.as_str()) => Ok(None),
+            Err(error) if [INTERNAL_ERROR, FEATURE_NOT_SUPPORTED].contains(&error.sqlstate.as_str()) => Ok(None),
             result => result,
         }
     }
@@ -351,7 +359,7 @@ impl Session {
             Value::Scalar(datum) => datum
                 .shown(&self.format())
                 .and_then(|text| record_fields(&text))
-                .ok_or_else(|| SqlError::new("42804", "cannot use a non-composite value as a row")),
+                .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, "cannot use a non-composite value as a row")),
         }
     }
 }

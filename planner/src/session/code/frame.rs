@@ -5,6 +5,7 @@ use std::sync::Arc;
 use datafusion::execution::memory_pool::MemoryReservation;
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{OBJECT_NOT_IN_PREREQUISITE_STATE, SYNTAX_ERROR, UNDEFINED_COLUMN};
 
 use crate::error::SqlError;
 use crate::exec::code::callee::{Callee, Declared};
@@ -136,10 +137,10 @@ impl Variable {
         match &self.value {
             Value::Record(record) if !record.fields.is_empty() => {
                 let position = record.fields.iter().position(|(field, _)| field == name);
-                let missing = || SqlError::new("42703", format!("record \"{own}\" has no field \"{name}\""));
+                let missing = || SqlError::new(UNDEFINED_COLUMN, format!("record \"{own}\" has no field \"{name}\""));
                 position.map(|position| (position, &record.values[position])).ok_or_else(missing)
             }
-            _ => Err(SqlError::new("55000", format!("record \"{own}\" is not assigned yet"))),
+            _ => Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, format!("record \"{own}\" is not assigned yet"))),
         }
     }
 }
@@ -192,7 +193,7 @@ impl Frame {
 
     pub fn target(&self, parts: &[String]) -> Result<Reference, SqlError> {
         self.find(parts)
-            .ok_or_else(|| SqlError::new("42601", format!("\"{}\" is not a known variable", parts.join("."))))
+            .ok_or_else(|| SqlError::new(SYNTAX_ERROR, format!("\"{}\" is not a known variable", parts.join("."))))
     }
 
     pub fn value(&self, reference: &Reference) -> Result<Value, SqlError> {

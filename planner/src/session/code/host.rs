@@ -14,6 +14,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use futures::{StreamExt, TryStreamExt, stream};
 use meridian_fragment::inherit_account;
 use meridian_proto::rows::batch_bytes;
+use meridian_proto::sqlstate::{INSUFFICIENT_RESOURCES, INTERNAL_ERROR};
 use meridian_proto::{CommandId, TableId, Ts};
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -57,7 +58,7 @@ impl Host for SessionHost {
         catalog: &StatementCatalog,
         environment: &Environment,
     ) -> Result<Results, SqlError> {
-        let crowded = |_| SqlError::new("53000", "too many functions are running at once");
+        let crowded = |_| SqlError::new(INSUFFICIENT_RESOURCES, "too many functions are running at once");
         let _permit = BLOCKING_CALLS.try_acquire().map_err(crowded)?;
         let (caller, timeout) = (self.caller().clone(), environment.settings().statement_timeout());
         // The blocked task may be the one that watches the statement's time.
@@ -145,7 +146,8 @@ impl Session {
         }));
         let collected = task.join_next().await.and_then(Result::ok);
         self.take_back(Some(loan)).await;
-        let (batches, memory) = collected.ok_or_else(|| SqlError::new("XX000", "the task of a statement ended"))??;
+        let (batches, memory) =
+            collected.ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the task of a statement ended"))??;
         let release = move |batch: RecordBatch| {
             memory.shrink(batch_bytes(&batch));
             Ok(batch)

@@ -8,6 +8,10 @@ use arrow::compute::concat;
 use arrow::datatypes::Field;
 use futures::future::BoxFuture;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{
+    ASSERT_FAILURE, CASE_NOT_FOUND, DATATYPE_MISMATCH, ERROR_IN_ASSIGNMENT, INVALID_PARAMETER_VALUE,
+    INVALID_TRANSACTION_TERMINATION, NO_DATA_FOUND, NULL_VALUE_NOT_ALLOWED, SYNTAX_ERROR, TOO_MANY_ROWS,
+};
 
 use super::frame::{Frame, Record, Rows, Value, Variable};
 use super::raise::{caught, diagnostic};
@@ -151,7 +155,9 @@ impl Session {
             Step::Loop { label, over, body } => return self.run_loop(frame, label.as_deref(), over, body).await,
             Step::Choose { subject, branches, otherwise } => {
                 let chosen = self.choose_branch(frame, subject.as_ref(), branches).await?.or(otherwise.as_ref());
-                return self.run_lines(frame, chosen.ok_or_else(|| SqlError::new("20000", "case not found"))?).await;
+                return self
+                    .run_lines(frame, chosen.ok_or_else(|| SqlError::new(CASE_NOT_FOUND, "case not found"))?)
+                    .await;
             }
             Step::Leave { continues, label, condition } => {
                 if self.holds_if_any(frame, condition.as_ref()).await? {
@@ -260,7 +266,7 @@ impl Session {
             Iteration::Elements { target, array } => {
                 let array = self.evaluate_scalar(frame, array).await?;
                 if array.is_null() {
-                    return Err(SqlError::new("22004", "FOREACH expression must not be null"));
+                    return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
                 }
                 Turns::Elements(target, elements_of(&array)?)
             }
@@ -272,7 +278,10 @@ impl Session {
                     None => 1,
                 };
                 if by <= 0 {
-                    return Err(SqlError::new("22023", "BY value of FOR loop must be greater than zero"));
+                    return Err(SqlError::new(
+                        INVALID_PARAMETER_VALUE,
+                        "BY value of FOR loop must be greater than zero",
+                    ));
                 }
                 let (step, distance) = if *is_reverse { (-by, from - to) } else { (by, to - from) };
                 frame
@@ -329,7 +338,10 @@ impl Session {
         let Reference { variable, field } = frame.target(target)?;
         let variable = &mut frame.variables[variable];
         if variable.is_constant {
-            return Err(SqlError::new("22005", format!("variable \"{}\" is declared CONSTANT", variable.names[0])));
+            return Err(SqlError::new(
+                ERROR_IN_ASSIGNMENT,
+                format!("variable \"{}\" is declared CONSTANT", variable.names[0]),
+            ));
         }
         let Some(field) = field else { return self.store(variable, value) };
         let (position, old) = variable.field(&field)?;
@@ -344,7 +356,7 @@ impl Session {
         if variable.not_null && value.is_null() {
             let message =
                 format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.names[0]);
-            return Err(SqlError::new("22004", message));
+            return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, message));
         }
         variable.value = self.coerce(value, &variable.declared)?;
         Ok(())
@@ -367,7 +379,7 @@ impl Session {
         }
         let message =
             self.evaluate_if_any(frame, message).await?.and_then(|value| self.scalar_of(value).shown(&self.format()));
-        Err(SqlError::new("P0004", message.as_deref().unwrap_or("assertion failed")))
+        Err(SqlError::new(ASSERT_FAILURE, message.as_deref().unwrap_or("assertion failed")))
     }
 
     async fn run_into(
@@ -380,15 +392,17 @@ impl Session {
         note_count(frame, &rows, is_static && rows.tag.ends_with(|last: char| last.is_ascii_digit()));
         let Some(into) = into else {
             let unused = || {
-                SqlError::new("42601", "query has no destination for result data")
+                SqlError::new(SYNTAX_ERROR, "query has no destination for result data")
                     .with_hint("Use PERFORM to discard rows.")
             };
             return if is_static && !rows.columns.is_empty() { Err(unused()) } else { Ok(()) };
         };
         let has_written = is_static && ["INSERT", "UPDATE", "DELETE"].iter().any(|verb| rows.tag.starts_with(verb));
         match rows.count {
-            0 if into.is_strict => Err(SqlError::new("P0002", "query returned no rows")),
-            2.. if into.is_strict || has_written => Err(SqlError::new("P0003", "query returned more than one row")),
+            0 if into.is_strict => Err(SqlError::new(NO_DATA_FOUND, "query returned no rows")),
+            2.. if into.is_strict || has_written => {
+                Err(SqlError::new(TOO_MANY_ROWS, "query returned more than one row"))
+            }
             _ => self.assign_row(frame, &into.targets, with_columns(rows)?.record(0)),
         }
     }
@@ -404,7 +418,7 @@ impl Session {
             let target =
                 candidate.places.iter().position(|place| *place == parameter).and_then(|at| targets.get(at)?.as_ref());
             let unwritable =
-                || SqlError::new("42601", "the argument for an output parameter of a procedure is not writable");
+                || SqlError::new(SYNTAX_ERROR, "the argument for an output parameter of a procedure is not writable");
             self.assign(frame, target.ok_or_else(unwritable)?, Value::Scalar(value))?;
         }
         Ok(())
@@ -412,7 +426,7 @@ impl Session {
 
     pub(super) async fn next_transaction(&mut self, commits: bool) -> Result<(), SqlError> {
         if !self.code.level.may_commit {
-            return Err(SqlError::new("2D000", "invalid transaction termination"));
+            return Err(SqlError::new(INVALID_TRANSACTION_TERMINATION, "invalid transaction termination"));
         }
         let ended = self.end_implicit(commits).await;
         self.gateway.locks.end(self.pid, true);
@@ -430,16 +444,22 @@ fn note_count(frame: &mut Frame, rows: &Rows, sets_found: bool) {
 }
 
 fn with_columns(rows: Rows) -> Result<Rows, SqlError> {
-    if rows.columns.is_empty() { Err(SqlError::new("42601", "the statement cannot return data")) } else { Ok(rows) }
+    if rows.columns.is_empty() {
+        Err(SqlError::new(SYNTAX_ERROR, "the statement cannot return data"))
+    } else {
+        Ok(rows)
+    }
 }
 
 fn check_returns_set(frame: &Frame, step: &Step) -> Result<(), SqlError> {
-    let refusal = || SqlError::new("42804", format!("cannot use {} in a non-SETOF function", step.title()));
+    let refusal = || SqlError::new(DATATYPE_MISMATCH, format!("cannot use {} in a non-SETOF function", step.title()));
     frame.callee.as_ref().filter(|of| of.routine.returns_set).map(drop).ok_or_else(refusal)
 }
 
 fn elements_of(array: &Datum) -> Result<Datum, SqlError> {
-    array.elements().ok_or_else(|| SqlError::new("42804", format!("type {} is not an array", array.of.shown())))
+    array
+        .elements()
+        .ok_or_else(|| SqlError::new(DATATYPE_MISMATCH, format!("type {} is not an array", array.of.shown())))
 }
 
 fn with_element(array: Datum, index: i32, element: &Datum) -> Result<Datum, SqlError> {

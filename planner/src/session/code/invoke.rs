@@ -8,6 +8,7 @@ use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use futures::future::BoxFuture;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, FUNCTION_EXECUTED_NO_RETURN_STATEMENT, UNDEFINED_OBJECT};
 
 use super::frame::{Frame, Rows, Value, within};
 use super::interpret::Flow;
@@ -283,7 +284,8 @@ impl Session {
         (self.code.level.scope, self.code.level.may_commit) = (callee.oid, false);
         if callee.routine.is_definer {
             let owner = role_name(&self.gateway.cluster.catalog.current(), callee.owner);
-            let owner = owner.ok_or_else(|| SqlError::new("42704", "the owner of the routine does not exist"))?;
+            let owner =
+                owner.ok_or_else(|| SqlError::new(UNDEFINED_OBJECT, "the owner of the routine does not exist"))?;
             before.push(("role".to_owned(), self.switch_role(owner)));
             self.code.level.is_in_definer = true;
         }
@@ -312,10 +314,14 @@ impl Session {
         let takes_value = !routine.returns_set && callee.result != Declared::Void && callee.outputs().next().is_none();
         match flow {
             Flow::Return(Some(value)) if takes_value => self.return_row(frame, Some(value)),
-            Flow::Return(Some(_)) => {
-                Err(SqlError::new("42804", format!("RETURN cannot have a parameter in this {}", routine.word())))
-            }
-            _ if takes_value => Err(SqlError::new("2F005", "control reached end of function without RETURN")),
+            Flow::Return(Some(_)) => Err(SqlError::new(
+                DATATYPE_MISMATCH,
+                format!("RETURN cannot have a parameter in this {}", routine.word()),
+            )),
+            _ if takes_value => Err(SqlError::new(
+                FUNCTION_EXECUTED_NO_RETURN_STATEMENT,
+                "control reached end of function without RETURN",
+            )),
             _ if routine.returns_set => Ok(()),
             _ => self.return_row(frame, None),
         }
@@ -378,7 +384,7 @@ impl Session {
         wanted: impl ExactSizeIterator<Item = &'a Type>,
     ) -> Result<Vec<Datum>, SqlError> {
         if row.len() != wanted.len() {
-            return Err(SqlError::new("42804", "structure of query does not match function result type")
+            return Err(SqlError::new(DATATYPE_MISMATCH, "structure of query does not match function result type")
                 .with_detail(format!("{} columns were returned, but {} were expected.", row.len(), wanted.len())));
         }
         row.into_iter().zip(wanted).map(|(values, of)| self.convert(values, of)).collect()

@@ -2,6 +2,11 @@
 
 use std::sync::PoisonError;
 
+use meridian_proto::sqlstate::{
+    NULL_VALUE_NOT_ALLOWED, RAISE_EXCEPTION, STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
+    SUCCESSFUL_COMPLETION, WARNING,
+};
+
 use super::frame::{Frame, Position};
 use crate::error::SqlError;
 use crate::outcome::Notice;
@@ -19,7 +24,8 @@ impl Session {
         let mut error = SqlError::new(default_sqlstate(raise.severity), "");
         for (option, sql) in &raise.options {
             let value = self.evaluate_text(frame, sql).await?;
-            let value = value.ok_or_else(|| SqlError::new("22004", "RAISE statement option cannot be null"))?;
+            let value =
+                value.ok_or_else(|| SqlError::new(NULL_VALUE_NOT_ALLOWED, "RAISE statement option cannot be null"))?;
             match option.as_str() {
                 "errcode" => condition = Some(value),
                 "message" => message = Some(value),
@@ -61,14 +67,19 @@ impl Session {
 
 fn default_sqlstate(severity: &str) -> &'static str {
     match severity {
-        "EXCEPTION" => "P0001",
-        "WARNING" => "01000",
-        _ => "00000",
+        "EXCEPTION" => RAISE_EXCEPTION,
+        "WARNING" => WARNING,
+        _ => SUCCESSFUL_COMPLETION,
     }
 }
 
 pub(super) fn caught(frame: &Frame, statement: &str) -> Result<(SqlError, Position), SqlError> {
-    let outside = || SqlError::new("0Z002", format!("{statement} cannot be used outside an exception handler"));
+    let outside = || {
+        SqlError::new(
+            STACKED_DIAGNOSTICS_ACCESSED_WITHOUT_ACTIVE_HANDLER,
+            format!("{statement} cannot be used outside an exception handler"),
+        )
+    };
     frame.caught.clone().ok_or_else(outside)
 }
 

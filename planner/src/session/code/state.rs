@@ -12,6 +12,7 @@ use datafusion::scalar::ScalarValue;
 use futures::future::BoxFuture;
 use meridian_proto::catalog::Table;
 use meridian_proto::object::TriggerEvent;
+use meridian_proto::sqlstate::{INSUFFICIENT_PRIVILEGE, STATEMENT_TOO_COMPLEX};
 use meridian_proto::{NodeId, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -164,8 +165,12 @@ impl Code {
     }
 
     pub(in crate::session) fn check_may_set_role(&self, name: &str) -> Result<(), SqlError> {
-        let refusal =
-            || SqlError::new("42501", format!("cannot set parameter \"{name}\" within security-definer function"));
+        let refusal = || {
+            SqlError::new(
+                INSUFFICIENT_PRIVILEGE,
+                format!("cannot set parameter \"{name}\" within security-definer function"),
+            )
+        };
         if self.level.is_in_definer { Err(refusal()) } else { Ok(()) }
     }
 
@@ -251,7 +256,7 @@ impl Session {
     /// Sets the running statement aside. The caller must pass the state to [`Self::resume`].
     pub(super) fn suspend(&mut self, may_commit: bool) -> Result<Suspended, SqlError> {
         if self.code.level.depth >= DEPTH_MAX {
-            return Err(SqlError::new("54001", "stack depth limit exceeded")
+            return Err(SqlError::new(STATEMENT_TOO_COMPLEX, "stack depth limit exceeded")
                 .with_hint(format!("Functions, procedures and triggers may nest at most {DEPTH_MAX} levels deep.")));
         }
         self.share_transaction();

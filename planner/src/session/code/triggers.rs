@@ -12,6 +12,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::object::{Trigger, TriggerEvent};
 use meridian_proto::rows::batch_bytes;
+use meridian_proto::sqlstate::{INTERNAL_ERROR, TRIGGERED_DATA_CHANGE_VIOLATION};
 use meridian_proto::{SqlType, TableId};
 
 use super::frame::{Frame, Record, Value, Variable};
@@ -192,7 +193,11 @@ impl Session {
     }
 
     fn firing(&mut self) -> Result<&mut Firing, SqlError> {
-        self.code.running.firing.as_deref_mut().ok_or_else(|| SqlError::new("XX000", "the statement has no triggers"))
+        self.code
+            .running
+            .firing
+            .as_deref_mut()
+            .ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the statement has no triggers"))
     }
 
     /// Lets a statement's rows reach its BEFORE ROW triggers unchecked.
@@ -421,7 +426,7 @@ impl KeeperCode {
                     "a trigger or function changes rows of table \"{}\" that the current command is about to change",
                     table.name
                 );
-                return Err(SqlError::new("27000", message).with_hint("Use an AFTER trigger."));
+                return Err(SqlError::new(TRIGGERED_DATA_CHANGE_VIOLATION, message).with_hint("Use an AFTER trigger."));
             }
         }
         if let Some(session) = self.session.as_mut().filter(|_| gone.num_rows() > 0) {
@@ -475,8 +480,10 @@ impl Keeper {
                 Err(error) => Err(error),
             };
             let open = session.open_mut()?;
-            self.writes =
-                open.writes.take().ok_or_else(|| SqlError::new("XX000", "a trigger has ended the transaction"))?;
+            self.writes = open
+                .writes
+                .take()
+                .ok_or_else(|| SqlError::new(INTERNAL_ERROR, "a trigger has ended the transaction"))?;
             (self.command, self.deferral) = (open.next_command(), Some(std::mem::take(&mut open.deferral)));
             passed
         })

@@ -12,6 +12,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::continuous::{Bucketing, Continuous, INTERNAL, Progress};
 use meridian_proto::object::{Object, ObjectKind, View};
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TABLE_DEFINITION, SUCCESSFUL_COMPLETION};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
@@ -74,7 +75,11 @@ impl Session {
         let view =
             self.keep_new_object(Object { oid: 0, namespace, name: new.name.name.clone(), kind }, catalog).await?;
         if new.has_rows {
-            self.notice("NOTICE", "00000", format!("refreshing continuous aggregate \"{}\"", new.name.name));
+            self.notice(
+                "NOTICE",
+                SUCCESSFUL_COMPLETION,
+                format!("refreshing continuous aggregate \"{}\"", new.name.name),
+            );
             Box::pin(self.refresh(Refresh { view, window: TimeRange::ALL, is_forced: false }, cancel)).await?;
         }
         Ok(())
@@ -136,7 +141,10 @@ impl Design {
         let fits = table.schema.columns.iter().map(|of| &of.sql_type).eq(self.columns.iter().map(|of| &of.sql_type))
             && table.schema.position_of(time_column(&table)?.id) == Some(self.bucket);
         if !fits || table.id == catalog.raw_table(&self.source).id || catalog.aggregate_in(table.id).is_some() {
-            return Err(SqlError::new("42P16", format!("table \"{name}\" cannot store this continuous aggregate")));
+            return Err(SqlError::new(
+                INVALID_TABLE_DEFINITION,
+                format!("table \"{name}\" cannot store this continuous aggregate"),
+            ));
         }
         self.columns.clone_from(&table.schema.columns);
         Ok(table.id)
@@ -230,7 +238,7 @@ fn constant_arguments(
 }
 
 fn bucketing_of(arguments: &[ScalarValue], time: &SqlType) -> Result<Bucketing, SqlError> {
-    let refused = |message: &str| Err(SqlError::new("22023", message));
+    let refused = |message: &str| Err(SqlError::new(INVALID_PARAMETER_VALUE, message));
     let mut bucketing = Bucketing::default();
     for (place, argument) in arguments.iter().enumerate() {
         let is_integer = argument.data_type().is_integer();

@@ -12,6 +12,7 @@ use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_proto::command::Command;
 use meridian_proto::continuous::{Progress, TimeSet};
 use meridian_proto::row_hash::numbers_of_times;
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION, UNDEFINED_TABLE};
 use meridian_proto::{Refusal, SqlType, TimeRange, TimeUs, Ts, wire};
 use tokio_util::sync::CancellationToken;
 
@@ -59,18 +60,20 @@ impl Session {
         catalog: &StatementCatalog,
     ) -> Result<Refresh, SqlError> {
         if view.is_null() {
-            return Err(SqlError::new("22023", "invalid continuous aggregate"));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid continuous aggregate"));
         }
         let aggregate = catalog.owned_aggregate(&view.to_string())?;
         let (planning, time) = (self.planning(catalog), &time_column(&aggregate.materialization)?.sql_type);
         let [start, end] = bounds.map(|bound| planning.time_bound(lit(bound.clone()), time));
         let asked = TimeRange { start: start?.unwrap_or(TimeUs::NEG_INFINITY), end: end?.unwrap_or(TimeUs::INFINITY) };
         if asked.start >= asked.end {
-            return Err(SqlError::new("22023", "invalid refresh window").with_hint("The start must be before the end."));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "invalid refresh window")
+                .with_hint("The start must be before the end."));
         }
         let grid = aggregate.grid()?;
         if grid.is_too_small(asked) {
-            return Err(SqlError::new("22023", "refresh window too small").with_detail("It must cover a whole bucket."));
+            return Err(SqlError::new(INVALID_PARAMETER_VALUE, "refresh window too small")
+                .with_detail("It must cover a whole bucket."));
         }
         let is_forced = force.cast_to(&SqlType::Bool.arrow())? == ScalarValue::from(true);
         Ok(Refresh { view: aggregate.object.oid, window: grid.inside(asked), is_forced })
@@ -93,13 +96,17 @@ impl Session {
         let due = stale.within(refresh.window);
         if due.is_empty() {
             let message = format!("continuous aggregate \"{}\" is already up-to-date", aggregate.object.name);
-            self.notice("NOTICE", "00000", message);
+            self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
             return Ok(());
         }
         for range in portions(&due, &aggregate, &grid, &catalog) {
             let written = Box::pin(self.write_difference(&aggregate, range, &catalog, moment.stamp(), cancel)).await?;
             let Written { computed, deleted, inserted } = written;
-            self.notice("LOG", "00000", format!("computed {computed}, deleted {deleted}, inserted {inserted} row(s)"));
+            self.notice(
+                "LOG",
+                SUCCESSFUL_COMPLETION,
+                format!("computed {computed}, deleted {deleted}, inserted {inserted} row(s)"),
+            );
         }
         let progress = Progress {
             revision: before.revision + 1,
@@ -158,7 +165,9 @@ impl Session {
 }
 
 fn find(catalog: &StatementCatalog, view: u32) -> Result<Aggregate, Refusal> {
-    catalog.aggregate_by_oid(view).ok_or_else(|| Refusal::catalog("42P01", "the continuous aggregate was dropped"))
+    catalog
+        .aggregate_by_oid(view)
+        .ok_or_else(|| Refusal::catalog(UNDEFINED_TABLE, "the continuous aggregate was dropped"))
 }
 
 /// The range with two stored values of a time column. It is not empty, even for `infinity`.

@@ -7,6 +7,7 @@ use arrow::array::{RecordBatch, UInt32Array};
 use arrow::compute::take_record_batch;
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryPool, MemoryReservation};
 use futures::StreamExt;
+use meridian_proto::sqlstate::OBJECT_NOT_IN_PREREQUISITE_STATE;
 use tokio_util::sync::{CancellationToken, DropGuard};
 
 use super::Way;
@@ -171,7 +172,7 @@ impl CursorRows {
         if self.scrolls {
             return Ok(());
         }
-        Err(SqlError::new("55000", "cursor can only scan forward")
+        Err(SqlError::new(OBJECT_NOT_IN_PREREQUISITE_STATE, "cursor can only scan forward")
             .with_hint("Declare it with SCROLL option to enable backward scan."))
     }
 }

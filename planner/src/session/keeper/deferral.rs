@@ -6,6 +6,7 @@ use std::collections::BTreeMap;
 use arrow::array::ArrayRef;
 use meridian_proto::TableId;
 use meridian_proto::constraint::Timing;
+use meridian_proto::sqlstate::{NO_ACTIVE_SQL_TRANSACTION, UNDEFINED_OBJECT, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
 use crate::error::SqlError;
@@ -73,7 +74,11 @@ impl Session {
             })
             .await?;
         match &mut self.transaction {
-            None => self.notice("WARNING", "25P01", "SET CONSTRAINTS can only be used in transaction blocks"),
+            None => self.notice(
+                "WARNING",
+                NO_ACTIVE_SQL_TRANSACTION,
+                "SET CONSTRAINTS can only be used in transaction blocks",
+            ),
             Some(open) if names.is_empty() => {
                 open.deferral.modes = Modes { defers_all: Some(defers), ..Modes::default() }
             }
@@ -140,11 +145,11 @@ fn named(catalog: &StatementCatalog, name: &Name, defers: bool) -> Result<Vec<u3
         let all = tables.iter().filter(|table| table.namespace == schema).flat_map(|table| &table.constraints);
         let found: Vec<_> = all.filter(|constraint| constraint.name == name.name).collect();
         if defers && found.iter().any(|of| of.foreign().is_none_or(|foreign| !foreign.timing.is_deferrable)) {
-            return Err(SqlError::new("42809", format!("constraint \"{}\" is not deferrable", name.name)));
+            return Err(SqlError::new(WRONG_OBJECT_TYPE, format!("constraint \"{}\" is not deferrable", name.name)));
         }
         if !found.is_empty() {
             return Ok(found.iter().map(|constraint| constraint.oid).collect());
         }
     }
-    Err(SqlError::new("42704", format!("constraint \"{}\" does not exist", name.name)))
+    Err(SqlError::new(UNDEFINED_OBJECT, format!("constraint \"{}\" does not exist", name.name)))
 }

@@ -13,6 +13,7 @@ use meridian_pgtypes::Format;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::key_hash::{as_referenced, key_hashes};
+use meridian_proto::sqlstate::{FOREIGN_KEY_VIOLATION, SERIALIZATION_FAILURE};
 use meridian_proto::{SqlType, Ts};
 
 use super::conversion::{assigned_values, equal_values};
@@ -141,10 +142,10 @@ impl Reference {
         let table = if was_deleted { referenced } else { referring };
         let violates = format!("on table \"{}\" violates foreign key constraint \"{}\"", table.name, self.name);
         let error = if was_deleted {
-            SqlError::new("23503", format!("update or delete {violates} on table \"{}\"", referring.name))
+            SqlError::new(FOREIGN_KEY_VIOLATION, format!("update or delete {violates} on table \"{}\"", referring.name))
                 .with_detail(format!("{key} is still referenced from table \"{}\".", referring.name))
         } else {
-            SqlError::new("23503", format!("insert or update {violates}"))
+            SqlError::new(FOREIGN_KEY_VIOLATION, format!("insert or update {violates}"))
                 .with_detail(format!("{key} is not present in table \"{}\".", referenced.name))
         };
         error.about(referring, Some(&self.name))
@@ -174,7 +175,7 @@ impl Keeper {
             let reference = other.as_ref().and_then(|other| Reference::new(table, constraint, foreign, other));
             let (Some(other), Some(reference)) = (other, reference) else {
                 let message = format!("the table that \"{}\" points to was changed", constraint.name);
-                return Err(SqlError::new("40001", message));
+                return Err(SqlError::new(SERIALIZATION_FAILURE, message));
             };
             let values = reference.values(come)?;
             reference.check_fits(table, &other, come, &values, format)?;

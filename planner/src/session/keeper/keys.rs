@@ -10,6 +10,7 @@ use futures::TryStreamExt;
 use meridian_pgtypes::Format;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::{Prehashed, as_referenced};
+use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 
 use super::unique::{RowKeys, UniqueKey};
 use super::upsert::twice;
@@ -324,7 +325,7 @@ impl Keeper {
             .await?;
         let row = |of: &Holders, hash: &u128| of.by_hash.get(hash).map(|row| of.rows.slice(*row, 1));
         if hashes.iter().flatten().any(|hash| row(there, hash).is_some_and(|newest| Some(newest) != row(&then, hash))) {
-            return Err(SqlError::new("40001", "could not serialize access due to concurrent update"));
+            return Err(SqlError::new(SERIALIZATION_FAILURE, "could not serialize access due to concurrent update"));
         }
         Ok(())
     }

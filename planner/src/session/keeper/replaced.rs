@@ -8,6 +8,7 @@ use arrow::compute::filter_record_batch;
 use meridian_proto::TableId;
 use meridian_proto::catalog::Table;
 use meridian_proto::key_hash::Prehashed;
+use meridian_proto::sqlstate::TRIGGERED_DATA_CHANGE_VIOLATION;
 
 use crate::error::SqlError;
 use crate::session::change::hashes_of_rows;
@@ -31,7 +32,7 @@ impl Replaced {
         let replaced = self.0.get(&table.id);
         let is_untouched = |hash: u128| match replaced.and_then(|replaced| replaced.get(&hash)) {
             Some(true) => Err(SqlError::new(
-                "27000",
+                TRIGGERED_DATA_CHANGE_VIOLATION,
                 "a row was already modified by an operation triggered by the current command",
             )
             .with_hint("Use separate statements.")),

@@ -13,6 +13,7 @@ use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::key_hash::key_hashes;
+use meridian_proto::sqlstate::{DATATYPE_MISMATCH, UNIQUE_VIOLATION};
 
 use crate::error::SqlError;
 use crate::session::copy_condition::loose_columns;
@@ -57,7 +58,10 @@ impl UniqueKey {
         };
         let condition = key.condition.as_ref().map(compiled).transpose()?;
         if let Some(Part { sql_type, .. }) = condition.as_ref().filter(|of| of.sql_type != SqlType::Bool) {
-            return Err(SqlError::new("42804", format!("argument of WHERE must be type boolean, not type {sql_type}")));
+            return Err(SqlError::new(
+                DATATYPE_MISMATCH,
+                format!("argument of WHERE must be type boolean, not type {sql_type}"),
+            ));
         }
         Ok(Self {
             name: constraint.name.clone(),
@@ -92,7 +96,7 @@ impl UniqueKey {
             Err(error) => return error,
         };
         let parts = self.parts.iter().zip(&values).map(|(part, values)| (part.text.as_str(), &part.sql_type, values));
-        SqlError::new("23505", format!("duplicate key value violates unique constraint \"{}\"", self.name))
+        SqlError::new(UNIQUE_VIOLATION, format!("duplicate key value violates unique constraint \"{}\"", self.name))
             .with_detail(format!("{} already exists.", key_text(parts, 0, format)))
             .about(table, Some(&self.name))
     }

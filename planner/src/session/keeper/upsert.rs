@@ -14,6 +14,7 @@ use futures::TryStreamExt;
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
+use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 
 use super::Keeper;
 use crate::error::SqlError;
@@ -250,7 +251,7 @@ fn arbiters(table: &Table, target: &ConflictTarget) -> Result<Vec<String>, SqlEr
             let found = keys_of(table).find(|(constraint, key)| constraint.name == *name && !key.is_index);
             let missing = || {
                 let message = format!("constraint \"{name}\" for table \"{}\" does not exist", table.name);
-                SqlError::new("42704", message)
+                SqlError::new(UNDEFINED_OBJECT, message)
             };
             Ok(vec![found.ok_or_else(missing)?.0.name.clone()])
         }
@@ -268,7 +269,7 @@ fn inferred(table: &Table, parts: &[String], condition: Option<&str>) -> Result<
         if let ast::Expr::Identifier(name) = part
             && table.schema.position(&name.value).is_none()
         {
-            return Err(SqlError::new("42703", format!("column \"{}\" does not exist", name.value)));
+            return Err(SqlError::new(UNDEFINED_COLUMN, format!("column \"{}\" does not exist", name.value)));
         }
     }
     let mut found = Vec::new();
@@ -280,7 +281,7 @@ fn inferred(table: &Table, parts: &[String], condition: Option<&str>) -> Result<
     }
     if found.is_empty() {
         let message = "there is no unique or exclusion constraint matching the ON CONFLICT specification";
-        return Err(SqlError::new("42P10", message));
+        return Err(SqlError::new(INVALID_COLUMN_REFERENCE, message));
     }
     Ok(found)
 }
@@ -336,7 +337,7 @@ fn typed_parameter(expr: Expr, sql_type: &SqlType) -> Expr {
 }
 
 pub(super) fn twice() -> SqlError {
-    SqlError::new("21000", "ON CONFLICT DO UPDATE command cannot affect row a second time").with_hint(
+    SqlError::new(CARDINALITY_VIOLATION, "ON CONFLICT DO UPDATE command cannot affect row a second time").with_hint(
         "Ensure that no rows proposed for insertion within the same command have duplicate constrained values.",
     )
 }

@@ -14,6 +14,7 @@ use meridian_hyperfunctions::texts::cast_text;
 use meridian_proto::modifier::Modifier;
 use meridian_proto::rows::decode_rows;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::CHECK_VIOLATION;
 use meridian_proto::{Refusal, SqlType, wire};
 
 use super::{RowMaker, Source, fit};
@@ -82,7 +83,10 @@ impl RowMaker {
         let fitted = row.columns().iter().zip(&self.table.schema.columns).map(|(value, of)| fit(Arc::clone(value), of));
         self.checked(fitted.collect::<Result<_, _>>()?, row.num_rows())?;
         // A volatile CHECK may hold the second time.
-        Err(SqlError::new("23514", format!("new row for relation \"{}\" violates a check constraint", self.table.name)))
+        Err(SqlError::new(
+            CHECK_VIOLATION,
+            format!("new row for relation \"{}\" violates a check constraint", self.table.name),
+        ))
     }
 }
 

@@ -1,6 +1,7 @@
 //! Parses PL/pgSQL (<https://www.postgresql.org/docs/15/plpgsql.html>).
 
 use datafusion::sql::sqlparser::tokenizer::Token;
+use meridian_proto::sqlstate::{STATEMENT_TOO_COMPLEX, SYNTAX_ERROR};
 
 use super::conditions::sqlstate_of;
 use super::program::{
@@ -123,7 +124,10 @@ impl Parser<'_> {
     fn lines(&mut self) -> Result<Vec<Line>, SqlError> {
         self.depth += 1;
         if self.depth > NESTING_MAX {
-            return Err(SqlError::new("54001", format!("statements may nest at most {NESTING_MAX} levels deep")));
+            return Err(SqlError::new(
+                STATEMENT_TOO_COMPLEX,
+                format!("statements may nest at most {NESTING_MAX} levels deep"),
+            ));
         }
         let mut lines = Vec::new();
         while !["", "end", "else", "elsif", "elseif", "when", "exception"].contains(&ahead(&self.cursor, 0).as_str()) {
@@ -427,7 +431,7 @@ fn clause(cursor: &mut Cursor, word: &str, ends: &[&str]) -> Result<Option<Sql>,
 }
 
 fn syntax(message: impl Into<String>) -> SqlError {
-    SqlError::new("42601", message)
+    SqlError::new(SYNTAX_ERROR, message)
 }
 
 fn no_cursors() -> SqlError {

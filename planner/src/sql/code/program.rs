@@ -2,6 +2,8 @@
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use meridian_proto::sqlstate::{ASSERT_FAILURE, QUERY_CANCELED};
+
 #[derive(Debug, Default)]
 pub struct Program {
     pub(crate) on_conflict: OnConflict,
@@ -160,7 +162,7 @@ impl Handler {
     pub(crate) fn catches(&self, sqlstate: &str) -> bool {
         self.conditions.iter().any(|condition| match condition {
             // A canceled statement and a failed assertion must be caught by name.
-            None => !["57014", "P0004"].contains(&sqlstate),
+            None => ![QUERY_CANCELED, ASSERT_FAILURE].contains(&sqlstate),
             Some(condition) => sqlstate.starts_with(condition.strip_suffix("000").unwrap_or(condition)),
         })
     }

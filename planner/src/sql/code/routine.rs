@@ -2,6 +2,7 @@
 
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_hyperfunctions::quote_identifier;
+use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
 
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until};
 use crate::error::SqlError;
@@ -158,7 +159,7 @@ impl Routine {
                 routine.read_option(cursor)?;
             }
         }
-        routine.body = body.ok_or_else(|| SqlError::new("42P13", "no function body specified"))?;
+        routine.body = body.ok_or_else(|| SqlError::new(INVALID_FUNCTION_DEFINITION, "no function body specified"))?;
         Ok(routine)
     }
 
@@ -300,7 +301,7 @@ impl RoutineName {
         let tokens = tokenize(text)?;
         let mut cursor = Cursor::new(text, &tokens);
         let name = Self::read(&mut cursor, "routine").ok().filter(|_| cursor.is_end());
-        name.ok_or_else(|| SqlError::new("42602", format!("invalid name syntax: \"{text}\"")))
+        name.ok_or_else(|| SqlError::new(INVALID_NAME, format!("invalid name syntax: \"{text}\"")))
     }
 
     pub(crate) fn word(&self) -> &'static str {

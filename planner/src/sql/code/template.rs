@@ -8,6 +8,7 @@ use std::ops::{ControlFlow, Range};
 
 use datafusion::sql::sqlparser::ast::{self, Expr, SelectItem, SetExpr, TableFactor, TableWithJoins, Visit, Visitor};
 use datafusion::sql::sqlparser::tokenizer::{Location, Span, Token, TokenWithSpan};
+use meridian_proto::sqlstate::AMBIGUOUS_COLUMN;
 
 use super::program::OnConflict;
 use super::reading::{ahead, spelling};
@@ -73,7 +74,7 @@ pub(crate) fn holes_of(text: &str, scope: &Scope) -> Result<Vec<Hole>, SqlError>
     if finder.candidates.values().any(|candidate| !candidate.is_value)
         && let ControlFlow::Break(name) = parse_sql(text, &tokens)?.walk(&mut finder)
     {
-        return Err(SqlError::new("42702", format!("column reference \"{name}\" is ambiguous"))
+        return Err(SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
             .with_detail("It could refer to either a PL/pgSQL variable or a table column."));
     }
     Ok(finder.candidates.into_values().filter(|candidate| candidate.is_value).map(|candidate| candidate.hole).collect())

@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignature, Volatility,
 };
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::{LOCK_NOT_AVAILABLE, NUMERIC_VALUE_OUT_OF_RANGE, WARNING};
 
 use super::session::clock_us;
 use crate::advisory::{Key, Mode, Request};
@@ -140,8 +141,9 @@ fn cast_to_number(argument: &ColumnarValue, rows: usize) -> Result<ArrayRef> {
 
 fn key_at(arguments: &[ArrayRef], row: usize) -> Result<Option<Key>> {
     let number = |column: &ArrayRef| column.is_valid(row).then(|| column.as_primitive::<Int64Type>().value(row));
-    let small =
-        |number: i64| i32::try_from(number).map_err(|_| external(SqlError::new("22003", "integer out of range")));
+    let small = |number: i64| {
+        i32::try_from(number).map_err(|_| external(SqlError::new(NUMERIC_VALUE_OUT_OF_RANGE, "integer out of range")))
+    };
     Ok(match arguments {
         [one] => number(one).map(|number| Key { number, is_pair: false }),
         [first, second] => match (number(first), number(second)) {
@@ -165,7 +167,7 @@ impl AdvisoryFunction {
                 let longest = self.environment.settings().lock_timeout().unwrap_or(Duration::MAX);
                 match tokio::time::timeout(longest, locks.lock(request(mode), true)).await {
                     Ok(locked) => locked,
-                    Err(_) => Err(SqlError::new("55P03", "canceling statement due to lock timeout")),
+                    Err(_) => Err(SqlError::new(LOCK_NOT_AVAILABLE, "canceling statement due to lock timeout")),
                 }
             }
             Action::Unlock { is_shared } => {
@@ -184,7 +186,7 @@ impl AdvisoryFunction {
 
     fn warn(&self, lock: &str) {
         let message = format!("you don't own a lock of type {lock}");
-        let notice = Notice { severity: "WARNING", sqlstate: "01000".to_owned(), message, hint: None };
+        let notice = Notice { severity: "WARNING", sqlstate: WARNING.to_owned(), message, hint: None };
         self.environment.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 }

@@ -6,6 +6,7 @@ use arrow::array::{AsArray, StringArray};
 use arrow::datatypes::DataType;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
+use meridian_proto::sqlstate::INVALID_ESCAPE_SEQUENCE;
 
 use crate::error::SqlError;
 use crate::sql::errors::external;
@@ -56,9 +57,8 @@ fn escaped(pattern: &str, escape: &str) -> Result<String, SqlError> {
     let mut characters = escape.chars();
     let (escape, rest) = (characters.next(), characters.next());
     if rest.is_some() {
-        return Err(
-            SqlError::new("22025", "invalid escape string").with_hint("Escape string must be empty or one character.")
-        );
+        return Err(SqlError::new(INVALID_ESCAPE_SEQUENCE, "invalid escape string")
+            .with_hint("Escape string must be empty or one character."));
     }
     let mut text = String::with_capacity(pattern.len() + 8);
     let mut is_escaped = false;

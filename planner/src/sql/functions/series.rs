@@ -29,6 +29,7 @@ use datafusion::physical_plan::{
 use futures::stream;
 use meridian_hyperfunctions::add_interval_in;
 use meridian_pgtypes::{Format, TimeZone};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE, UNDEFINED_FUNCTION};
 use meridian_proto::time::US_PER_DAY;
 use meridian_proto::zone::Zone;
 use meridian_proto::{SqlType, TimeUs};
@@ -53,7 +54,10 @@ pub(crate) fn generate_series(
     let known: Vec<Option<SqlType>> = args.iter().map(|arg| known_type(arg, &schema)).collect();
     let Some((column, step)) = column_type(&known) else {
         let names: Vec<_> = known.iter().map(|t| t.as_ref().map_or_else(|| "unknown".to_owned(), base_name)).collect();
-        return Err(external(SqlError::new("42883", format!("function {NAME}({}) does not exist", names.join(", ")))));
+        return Err(external(SqlError::new(
+            UNDEFINED_FUNCTION,
+            format!("function {NAME}({}) does not exist", names.join(", ")),
+        )));
     };
     let mut values = Vec::with_capacity(args.len());
     for (index, (arg, known)) in args.into_iter().zip(known).enumerate() {
@@ -123,7 +127,7 @@ pub(super) fn series(column: SqlType, values: &[ScalarValue], format: &Format) -
         _ => Step::Number(number(2)?),
     };
     if step.sign() == 0 {
-        return Err(external(SqlError::new("22023", "step size cannot equal zero")));
+        return Err(external(SqlError::new(INVALID_PARAMETER_VALUE, "step size cannot equal zero")));
     }
     let column = if matches!(column, SqlType::Numeric(_)) { SqlType::Numeric(Some((38, scale))) } else { column };
     Ok((column, Series { next: Some(number(0)?), stop: number(1)?, step }))
@@ -146,7 +150,7 @@ fn number_of(value: &ScalarValue, scale: i8) -> Result<i128> {
     };
     let more = u32::from((scale - scale_of(value)).unsigned_abs());
     let scaled = 10_i128.checked_pow(more).and_then(|factor| whole.checked_mul(factor));
-    scaled.ok_or_else(|| external(SqlError::new("22003", "numeric field overflow")))
+    scaled.ok_or_else(|| external(SqlError::new(NUMERIC_VALUE_OUT_OF_RANGE, "numeric field overflow")))
 }
 
 /// The remaining values. Times are in microseconds. Numerics are stored as unscaled whole numbers.

@@ -11,6 +11,7 @@ use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility};
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::PROGRAM_LIMIT_EXCEEDED;
 
 use super::series::series;
 use crate::error::SqlError;
@@ -94,7 +95,10 @@ impl ScalarUDFImpl for SeriesList {
             // Every value lies between two bounds of 64 bits.
             elements.extend(values.take(ELEMENTS_MAX + 1 - before).map(|value| value as i64));
             if elements.len() > ELEMENTS_MAX {
-                return Err(external(SqlError::new("54000", "series of columns have too many elements")));
+                return Err(external(SqlError::new(
+                    PROGRAM_LIMIT_EXCEEDED,
+                    "series of columns have too many elements",
+                )));
             }
             lengths.push(elements.len() - before);
         }

@@ -15,6 +15,7 @@ use datafusion::logical_expr::{
     Coercion, ColumnarValue, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, TypeSignatureClass, Volatility,
 };
 use meridian_proto::SqlType;
+use meridian_proto::sqlstate::NULL_VALUE_NOT_ALLOWED;
 use meridian_proto::time::US_PER_DAY;
 
 use crate::catalog_types::CatalogType;
@@ -300,7 +301,7 @@ impl SessionFunction {
         let mut results = Vec::with_capacity(names.len());
         for row in 0..names.len() {
             if names.is_null(row) {
-                return Err(external(SqlError::new("22004", "SET requires parameter name")));
+                return Err(external(SqlError::new(NULL_VALUE_NOT_ALLOWED, "SET requires parameter name")));
             }
             let local = locals.is_valid(row) && locals.value(row);
             let name = names.value(row);

@@ -6,6 +6,9 @@ use std::sync::Arc;
 use meridian_proto::catalog::{Node, Table};
 use meridian_proto::command::Command;
 use meridian_proto::placement::{PlacementCommand, TableChange};
+use meridian_proto::sqlstate::{
+    DATA_NODE_ALREADY_ATTACHED, DATA_NODE_NOT_ATTACHED, INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE,
+};
 use meridian_proto::{NodeId, TableId};
 
 use crate::error::SqlError;
@@ -22,7 +25,7 @@ enum Attachment {
 pub(super) async fn set_replication_factor(mut call: Call) -> Answer {
     let table = call.placed_table()?.ok_or_else(no_table)?;
     let factor = call.integer()?.and_then(|factor| u16::try_from(factor).ok()).filter(|factor| *factor > 0);
-    let factor = factor.ok_or_else(|| SqlError::new("22023", "invalid replication factor"))?;
+    let factor = factor.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "invalid replication factor"))?;
     call.alter_tables(vec![table.id], TableChange::ReplicationFactor(factor), false).await?;
     Ok(nothing())
 }
@@ -33,7 +36,7 @@ pub(super) async fn attach(mut call: Call) -> Result<Row, SqlError> {
         call.alter_tables(vec![table.id], TableChange::Attach(node.id), false).await?;
     } else {
         let message = format!("data node \"{}\" is already attached to hypertable \"{}\"", node.name, table.name);
-        call.skip_if(if_not_attached, "TS172", message)?;
+        call.skip_if(if_not_attached, DATA_NODE_ALREADY_ATTACHED, message)?;
     }
     let id = table.hypertable().map(|hypertable| hypertable.id.cast_signed());
     Ok(vec![id.into(), id.into(), text(&node.name)])
@@ -54,7 +57,7 @@ pub(super) async fn set_blocked(is_blocked: bool, mut call: Call) -> Answer {
 }
 
 fn no_table() -> SqlError {
-    SqlError::new("22023", "hypertable cannot be NULL")
+    SqlError::new(INVALID_PARAMETER_VALUE, "hypertable cannot be NULL")
 }
 
 impl Call {
@@ -64,8 +67,11 @@ impl Call {
         let (table, _) = self.hypertable(&name)?;
         let stored = self.catalog.view.table(table.id).filter(|stored| stored.hypertable().is_some());
         let is_new = || {
-            SqlError::new("55000", format!("hypertable \"{}\" is not committed yet", table.name))
-                .with_hint("Commit first, or give replication_factor and data_nodes when you create it.")
+            SqlError::new(
+                OBJECT_NOT_IN_PREREQUISITE_STATE,
+                format!("hypertable \"{}\" is not committed yet", table.name),
+            )
+            .with_hint("Commit first, or give replication_factor and data_nodes when you create it.")
         };
         stored.cloned().map(Some).ok_or_else(is_new)
     }
@@ -82,7 +88,7 @@ impl Call {
             Some(table) if is_attached(&table) => Ok(vec![table]),
             Some(table) => {
                 let message = format!("data node \"{}\" is not attached to hypertable \"{}\"", node.name, table.name);
-                self.skip_if(is_lenient, "TS173", message).map(|()| Vec::new())
+                self.skip_if(is_lenient, DATA_NODE_NOT_ATTACHED, message).map(|()| Vec::new())
             }
             None => {
                 let tables = self.catalog.tables().into_iter().filter(|table| table.hypertable().is_some());

@@ -4,6 +4,10 @@ use std::time::Duration;
 
 use meridian_client::cluster::Cluster;
 use meridian_proto::placement::{MoveChunk, PlacementCommand};
+use meridian_proto::sqlstate::{
+    DATA_CORRUPTED, INVALID_NAME, INVALID_PARAMETER_VALUE, OBJECT_NOT_IN_PREREQUISITE_STATE,
+    TRANSACTION_RESOLUTION_UNKNOWN,
+};
 use meridian_proto::{ChunkId, wire};
 use tokio::time::Instant;
 
@@ -16,16 +20,16 @@ use crate::exec::relation::Relation;
 const LOOK_PAUSE_MIN: Duration = Duration::from_millis(500);
 
 pub(super) async fn transfer(keeps_source: bool, mut call: Call) -> Answer {
-    let relation = call.text()?.ok_or_else(|| SqlError::new("22023", "invalid chunk"))?;
+    let relation = call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "invalid chunk"))?;
     let Relation::Chunk(table, chunk) = call.catalog.relation(&relation)? else {
-        return Err(SqlError::new("22023", format!("\"{relation}\" is not a chunk")));
+        return Err(SqlError::new(INVALID_PARAMETER_VALUE, format!("\"{relation}\" is not a chunk")));
     };
     call.catalog.check_table_owner(&table)?;
     let (source, destination) = (call.node()?.id, call.node()?.id);
     let operation = call.text()?.unwrap_or_else(|| format!("ts_copy_{}_{}", chunk.epoch, chunk.id));
     let is_plain = operation.chars().all(|c| matches!(c, 'a'..='z' | '0'..='9' | '_'));
     if !is_plain || !(1..=NAME_BYTES_MAX).contains(&operation.len()) {
-        return Err(SqlError::new("42602", format!("invalid operation_id \"{operation}\""))
+        return Err(SqlError::new(INVALID_NAME, format!("invalid operation_id \"{operation}\""))
             .with_hint("Use up to 63 lower case letters, digits and underscores."));
     }
     let asked = MoveChunk { chunk: chunk.id, source, destination, keeps_source, operation };
@@ -36,7 +40,7 @@ pub(super) async fn transfer(keeps_source: bool, mut call: Call) -> Answer {
         () = wait_until_blocked(cluster, chunk.id) => {}
     }
     call.place_now(PlacementCommand::CancelMove { operation: asked.operation }).await?;
-    Err(SqlError::new("XX001", format!("chunk {} is damaged and cannot be copied", chunk.id))
+    Err(SqlError::new(DATA_CORRUPTED, format!("chunk {} is damaged and cannot be copied", chunk.id))
         .with_hint("See meridian_information.damage."))
 }
 
@@ -54,8 +58,12 @@ async fn wait_until_blocked(cluster: &Cluster, chunk: ChunkId) {
 }
 
 async fn wait_for_arrival(cluster: &Cluster, asked: &MoveChunk) -> Result<(), SqlError> {
-    let unknown =
-        || SqlError::new("08007", format!("operation \"{}\" has begun, but its end is not known", asked.operation));
+    let unknown = || {
+        SqlError::new(
+            TRANSACTION_RESOLUTION_UNKNOWN,
+            format!("operation \"{}\" has begun, but its end is not known", asked.operation),
+        )
+    };
     cluster.confirmed_view(Instant::now() + CALL_WAIT).await.map_err(|_| unknown())?;
     let mut views = cluster.catalog.subscribe();
     loop {
@@ -63,14 +71,20 @@ async fn wait_for_arrival(cluster: &Cluster, asked: &MoveChunk) -> Result<(), Sq
         match chunk.filter(|chunk| chunk.wanted.contains(&asked.destination)) {
             Some(chunk) if chunk.is_settled() => return Ok(()),
             Some(_) => views.changed().await.map_err(|_| unknown())?,
-            None => return Err(SqlError::new("55000", format!("operation \"{}\" was called off", asked.operation))),
+            None => {
+                return Err(SqlError::new(
+                    OBJECT_NOT_IN_PREREQUISITE_STATE,
+                    format!("operation \"{}\" was called off", asked.operation),
+                ));
+            }
         }
     }
 }
 
 pub(super) async fn clean_up(mut call: Call) -> Answer {
     call.check_superuser()?;
-    let operation = call.text()?.ok_or_else(|| SqlError::new("22023", "operation_id cannot be NULL"))?;
+    let operation =
+        call.text()?.ok_or_else(|| SqlError::new(INVALID_PARAMETER_VALUE, "operation_id cannot be NULL"))?;
     call.place_now(PlacementCommand::CancelMove { operation }).await?;
     Ok(nothing())
 }

@@ -2,6 +2,7 @@
 //! It grants nothing: the statement runs as whoever presents it.
 
 use bytes::Bytes;
+use meridian_proto::sqlstate::PROTOCOL_VIOLATION;
 use prost::Message;
 
 use crate::error::SqlError;
@@ -35,5 +36,6 @@ pub fn encode(message: &impl Message) -> Bytes {
 }
 
 pub fn decode<M: Message + Default>(bytes: &Bytes) -> Result<M, SqlError> {
-    M::decode(bytes.clone()).map_err(|error| SqlError::new("08P01", format!("invalid Flight SQL message: {error}")))
+    M::decode(bytes.clone())
+        .map_err(|error| SqlError::new(PROTOCOL_VIOLATION, format!("invalid Flight SQL message: {error}")))
 }

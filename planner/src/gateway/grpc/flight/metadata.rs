@@ -13,6 +13,7 @@ use meridian_client::cluster::CatalogView;
 use meridian_proto::SqlType;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::schema::Column;
+use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::keys::{self, Wanted};
 use crate::error::SqlError;
@@ -140,6 +141,6 @@ fn types() -> Result<XdbcTypeInfoData, FlightError> {
 
 impl From<FlightError> for SqlError {
     fn from(error: FlightError) -> Self {
-        Self::new("XX000", error.to_string())
+        Self::new(INTERNAL_ERROR, error.to_string())
     }
 }

@@ -26,6 +26,7 @@ use arrow_flight::{
 use bytes::Bytes;
 use futures::stream::{self, BoxStream};
 use futures::{StreamExt, TryStreamExt};
+use meridian_proto::sqlstate::PROTOCOL_VIOLATION;
 use tonic::{Request, Response, Status, Streaming};
 
 use self::handle::{Handle, decode, encode};
@@ -161,7 +162,7 @@ fn do_put(request: Request<Streaming<FlightData>>) -> Pending<Answers<PutResult>
     Box::pin(async move {
         let (caller, mut messages) = open(request)?;
         let first = messages.message().await?.unwrap_or_default();
-        let missing = || SqlError::new("08P01", "the first message of DoPut has no command");
+        let missing = || SqlError::new(PROTOCOL_VIOLATION, "the first message of DoPut has no command");
         let command = command(&first.flight_descriptor.as_ref().ok_or_else(missing)?.cmd)?;
         let messages = stream::iter([Ok(first)]).chain(messages).boxed();
         let app_metadata = caller.run(|call| Box::pin(put::put(call, command, messages))).await?;
@@ -213,7 +214,7 @@ async fn look_up(caller: Arc<Caller>, command: Command) -> Result<RecordBatch, S
 }
 
 fn command(bytes: &Bytes) -> Result<Command, SqlError> {
-    Command::try_from(decode::<Any>(bytes)?).map_err(|error| SqlError::new("08P01", error.to_string()))
+    Command::try_from(decode::<Any>(bytes)?).map_err(|error| SqlError::new(PROTOCOL_VIOLATION, error.to_string()))
 }
 
 /// The statement of a command; `None` for the commands of metadata.

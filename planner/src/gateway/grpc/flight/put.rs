@@ -11,6 +11,7 @@ use bytes::Bytes;
 use futures::stream::BoxStream;
 use futures::{TryFutureExt, TryStreamExt};
 use meridian_client::v1::encode_batch;
+use meridian_proto::sqlstate::INVALID_CATALOG_NAME;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
@@ -65,7 +66,7 @@ async fn ingest(call: &mut Call, command: CommandStatementIngest, mut batches: B
         return Err(SqlError::unsupported("a temporary table would end with its call"));
     }
     if let Some(catalog) = command.catalog.filter(|catalog| !catalog.is_empty() && catalog != DATABASE) {
-        return Err(SqlError::new("3D000", format!("database \"{catalog}\" does not exist")));
+        return Err(SqlError::new(INVALID_CATALOG_NAME, format!("database \"{catalog}\" does not exist")));
     }
     let table = Name { schema: command.schema.filter(|schema| !schema.is_empty()), name: command.table };
     let schema = batches.next().await?.ok_or_else(|| malformed("the request has no schema"))?.schema();
