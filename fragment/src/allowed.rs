@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{DataFusionError, Result, plan_err};
 use datafusion::physical_expr::expressions::{BinaryExpr, CaseExpr};
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
@@ -21,6 +21,7 @@ use crate::functions::{is_known_aggregate, is_known_scalar};
 use crate::gap_fill::GapFillExec;
 use crate::leaf::ChunkScanExec;
 use crate::metadata::MetadataAggregateExec;
+use crate::walk::TreeWalk;
 
 /// Most messages that an expression may nest on its way to a shard. A decoder follows 100 levels, and each operator of
 /// a fragment takes two of them.

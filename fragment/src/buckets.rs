@@ -13,7 +13,7 @@ use arrow::datatypes::{
     DataType, Decimal128Type, Decimal256Type, IntervalMonthDayNano, Schema, SchemaRef, TimeUnit, i256,
 };
 use arrow::util::display::FormatOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
@@ -34,6 +34,7 @@ use crate::bound::{self, Bound, exact_bound_of};
 use crate::leaf::{ChunkScanExec, ChunkSource, leaf_of, source_of};
 use crate::metadata::properties_over;
 use crate::trace::{Predicate, Trace, columns_of, trace, with_leaf};
+use crate::walk::TreeWalk;
 use crate::want::{Buckets, Grid, Measure, Top, Want};
 
 const US_PER_DAY: i64 = 86_400_000_000;
@@ -457,7 +458,7 @@ fn predicate_on_columns(predicates: &[Predicate<'_>], table: &SchemaRef) -> Opti
     let mut columns: Vec<usize> = Vec::new();
     let mut moved = Vec::with_capacity(predicates.len());
     for (predicate, sources) in predicates {
-        let expr = Arc::clone(*predicate).transform(|node| {
+        let expr = Arc::clone(*predicate).transform_up(|node| {
             let Some(column) = node.downcast_ref::<Column>() else { return Ok(Transformed::no(node)) };
             let Some(Some(source)) = sources.get(column.index()).copied() else {
                 return internal_err!("a predicate on a column that is computed");

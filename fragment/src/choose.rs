@@ -8,7 +8,6 @@
 use std::sync::Arc;
 
 use datafusion::common::Result;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
 use datafusion::physical_expr::{PhysicalExpr, PhysicalSortExpr};
 use datafusion::physical_plan::ExecutionPlan;
@@ -20,6 +19,7 @@ use crate::first_rows::FirstRowsExec;
 use crate::metadata::{MetadataAggregateExec, fact_of};
 use crate::sorted::over_sorted;
 use crate::trace::{Trace, columns_of, source_of, trace, with_leaf};
+use crate::walk::TreeWalk;
 use crate::want::{Ends, Series, SeriesOrder, Want};
 
 /// The operator over a better leaf, if there is one. `plan` is the top of a fragment.

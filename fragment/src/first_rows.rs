@@ -11,7 +11,7 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::SortOptions;
 use arrow::row::{RowConverter, SortField};
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
@@ -26,6 +26,7 @@ use futures::{StreamExt, stream};
 
 use self::kept::{Kept, Leaving};
 use self::sorting::{firsts_by_sorting, nothing};
+use crate::walk::TreeWalk;
 
 /// Rows that a part keeps before it emits them and starts again. 128 Ki x 100 bytes = 12.5 MiB.
 const PART_ROWS_MAX: usize = 128 << 10;

@@ -9,6 +9,7 @@
 //!
 //! Modules in order; each uses only those above it.
 
+mod walk;
 mod want;
 mod bound;
 mod leaf;
@@ -49,6 +50,7 @@ pub use metadata::MetadataAggregateExec;
 pub use shared::SharedFragment;
 pub use sorted::{sorted_groups, sorted_rows};
 pub use top_rows::{TopRows, top_rows};
+pub use walk::{PlanWalk, TreeWalk};
 pub use want::{Buckets, Fact, Grid, Measure, Series, SeriesOrder, SortColumn, Top, Want};
 
 /// Version of the plan language. The bytes of a plan fit one major version of DataFusion only, so this number changes

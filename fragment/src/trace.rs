@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use datafusion::common::Result;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::utils::collect_columns;
 use datafusion::physical_expr::{PhysicalExpr, split_conjunction};
@@ -14,6 +13,7 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 
 use crate::leaf::ChunkScanExec;
+use crate::walk::TreeWalk;
 
 /// The path from an operator down to the leaf. Its operators only select rows by predicates, and neither create nor
 /// drop others.

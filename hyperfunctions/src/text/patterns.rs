@@ -79,7 +79,10 @@ fn compile(pattern: &str, flags: &str) -> Result<Pattern> {
             'q' => is_literal = true,
             'b' | 'e' => {}
             other => {
-                return Err(refusal(INVALID_PARAMETER_VALUE, format!("invalid regular expression option: \"{other}\"")));
+                return Err(refusal(
+                    INVALID_PARAMETER_VALUE,
+                    format!("invalid regular expression option: \"{other}\""),
+                ));
             }
         }
     }

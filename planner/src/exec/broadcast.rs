@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use arrow::array::RecordBatch;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{JoinSide, JoinType, NullEquality, Result};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::{Column, NotExpr};
@@ -15,7 +15,7 @@ use datafusion::physical_plan::joins::utils::{ColumnIndex, JoinFilter, build_joi
 use datafusion::physical_plan::joins::{CrossJoinExec, HashJoinExec, NestedLoopJoinExec};
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
-use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, Want};
+use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, TreeWalk, Want};
 
 use super::remote_scan::RemoteScanExec;
 use super::rules::push_down::for_shards;

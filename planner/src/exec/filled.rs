@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use arrow::datatypes::SchemaRef;
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{Result, ScalarValue, internal_err};
 use datafusion::logical_expr::expr::FieldMetadata;
 use datafusion::physical_expr::expressions::{InListExpr, Literal, in_list};
 use datafusion::physical_expr::simplifier::PhysicalExprSimplifier;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
+use meridian_fragment::TreeWalk;
 
 use crate::sql::functions::hole::number_of;
 

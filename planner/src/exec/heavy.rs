@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use arrow::array::RecordBatch;
 use arrow::datatypes::{DataType, Schema};
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DataFusionError, Result};
 use datafusion::execution::TaskContext;
 use datafusion::logical_expr::ColumnarValue;
@@ -21,7 +21,7 @@ use datafusion::physical_plan::joins::utils::JoinFilter;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, NestedLoopJoinExecBuilder};
 use datafusion::physical_plan::{ExecutionPlan, execute_stream};
 use futures::StreamExt;
-use meridian_fragment::inherit_account;
+use meridian_fragment::{TreeWalk, inherit_account};
 use meridian_proto::sqlstate::{INTERNAL_ERROR, PROGRAM_LIMIT_EXCEEDED};
 use tokio::runtime::{Builder, Handle, Runtime};
 use tokio::sync::mpsc;

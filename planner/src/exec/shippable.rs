@@ -4,11 +4,11 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Schema};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Result, ScalarValue};
 use datafusion::physical_expr::expressions::lit;
 use datafusion::physical_expr::{PhysicalExpr, ScalarFunctionExpr};
-use meridian_fragment::FIT_NUMERIC;
+use meridian_fragment::{FIT_NUMERIC, TreeWalk};
 use meridian_proto::types::NUMERIC_UNLIMITED;
 
 use crate::sql::functions::coalesce::coalesce;

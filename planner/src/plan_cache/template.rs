@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, ScalarValue, plan_err};
 use datafusion::execution::SessionState;
 use datafusion::logical_expr::expr::{InList, ScalarFunction};
@@ -12,6 +12,7 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan};
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties};
 use datafusion::sql::sqlparser::ast;
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_proto::SqlType;
 use meridian_proto::catalog::Table;
 use meridian_proto::role::Privileges;
@@ -265,14 +266,14 @@ fn check_times(plan: &LogicalPlan) -> Result<()> {
         }
         _ => Ok(TreeNodeRecursion::Continue),
     };
-    plan.apply_with_subqueries(|plan| plan.apply_expressions(|expr| expr.apply(check)))?;
+    plan.apply_nested(|plan| plan.apply_exprs(|expr| expr.apply(check)))?;
     Ok(())
 }
 
 /// Refuses text parameters beside other types. A literal there would be read as the other type, but a hole only has its
 /// own type.
 fn check_texts(plan: &LogicalPlan) -> Result<()> {
-    plan.apply_with_subqueries(|plan| {
+    plan.apply_nested(|plan| {
         let schema = merge_schema(&plan.inputs());
         let is_text_hole = |expr: &Expr| {
             matches!(expr, Expr::Placeholder(placeholder) if placeholder.field.as_ref().is_some_and(|field| {
@@ -304,16 +305,16 @@ fn check_texts(plan: &LogicalPlan) -> Result<()> {
             }
             Ok(TreeNodeRecursion::Continue)
         };
-        plan.apply_expressions(|expr| expr.apply(check))
+        plan.apply_exprs(|expr| expr.apply(check))
     })?;
     Ok(())
 }
 
 fn size_of_plan(asked: &Asked, plan: &LogicalPlan) -> Result<usize> {
     let (mut operators, mut expressions) = (0, 0);
-    plan.apply_with_subqueries(|plan| {
+    plan.apply_nested(|plan| {
         operators += 1;
-        plan.apply_expressions(|expr| {
+        plan.apply_exprs(|expr| {
             expr.apply(|_| {
                 expressions += 1;
                 Ok(TreeNodeRecursion::Continue)

@@ -1,10 +1,11 @@
 //! Compares cached plans with new ones. Columns, rows and errors must be the same for all constants.
 
 use arrow::datatypes::DataType;
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
+use meridian_fragment::TreeWalk;
 use meridian_proto::catalog::{CatalogDelta, Noun, NounKey, Table};
 use meridian_proto::schema::Column;
 use meridian_proto::{CatalogVersion, ColumnId, SqlType};

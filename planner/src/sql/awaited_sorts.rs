@@ -2,9 +2,10 @@
 //! projections but not in sorts, so their values become columns below the sort. A join condition with such a function
 //! becomes a filter above the join.
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result};
 use datafusion::logical_expr::{Expr, Filter, Join, JoinType, LogicalPlan, Projection, Sort};
+use meridian_fragment::TreeWalk;
 
 use super::errors::external;
 use super::names::HIDDEN;

@@ -14,13 +14,14 @@ mod scope;
 use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, ExprSchema, JoinConstraint, JoinType, NullEquality, Result};
 use datafusion::logical_expr::expr::{InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::{conjunction, split_conjunction_owned};
 use datafusion::logical_expr::{Expr, Filter, Join, LogicalPlan, LogicalPlanBuilder, Projection};
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::{PlanWalk, TreeWalk};
 
 use self::outer_rows::{Names, OuterRows};
 use self::plain::{Conditions, is_left_to_datafusion, is_plain};
@@ -42,7 +43,7 @@ impl AnalyzerRule for Decorrelate {
             return Ok(plan);
         }
         let plan = Walk::default().plan(plan)?;
-        plan.transform_up_with_subqueries(|plan| Transformed::yes(plan).map_data(LogicalPlan::recompute_schema)).data()
+        plan.transform_up_nested(|plan| Transformed::yes(plan).map_data(LogicalPlan::recompute_schema)).data()
     }
 }
 
@@ -51,7 +52,7 @@ fn may_change(plan: &LogicalPlan) -> Result<bool> {
     let mut found = false;
     plan.apply(|node| {
         found |= matches!(node, LogicalPlan::Subquery(_));
-        node.apply_expressions(|expr| {
+        node.apply_exprs(|expr| {
             found |= has_subquery(expr);
             Ok(TreeNodeRecursion::Continue)
         })?;
@@ -68,7 +69,7 @@ struct Walk {
 impl Walk {
     fn plan(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
         let plan = self.node(plan)?;
-        let plan = plan.map_subqueries(|subquery| {
+        let plan = plan.map_nested(|subquery| {
             if outer_columns(&subquery)?.is_empty() {
                 return self.plan(subquery).map(Transformed::yes);
             }
@@ -84,7 +85,7 @@ impl Walk {
             return self.join(join);
         }
         let (mut has_any, mut is_nested) = (false, false);
-        plan.apply_expressions(|expr| {
+        plan.apply_exprs(|expr| {
             has_any |= has_subquery(expr);
             is_nested |= expr.exists(|expr| Ok(operand_of(expr).is_some_and(has_subquery)))?;
             Ok(TreeNodeRecursion::Continue)
@@ -107,7 +108,7 @@ impl Walk {
         let schema = Arc::clone(plan.schema());
         let mut lifted = Vec::new();
         let names = NamePreserver::new(&plan);
-        let plan = plan.map_expressions(|expr| {
+        let plan = plan.map_exprs(|expr| {
             let name = names.save(&expr);
             let expr = self.take_subqueries(expr, &goes_inside, &mut lifted)?;
             Ok(Transformed::yes(name.restore(expr)))

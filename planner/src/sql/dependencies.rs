@@ -7,12 +7,13 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use datafusion::common::tree_node::{Transformed, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TreeNodeRecursion};
 use datafusion::common::{FunctionalDependencies, Result};
 use datafusion::logical_expr::planner::{PlannedRelation, RelationPlanner, RelationPlannerContext, RelationPlanning};
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, LogicalPlan, MaterializedCtePlan};
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
 use datafusion::sql::sqlparser::ast::TableFactor;
+use meridian_fragment::{PlanWalk, TreeWalk};
 
 use super::expansion::check_size;
 use super::keys::mark_jsonb_cases;
@@ -58,14 +59,10 @@ impl OptimizerRule for ForgetDependencies {
     }
 
     fn rewrite(&self, plan: LogicalPlan, _config: &dyn OptimizerConfig) -> Result<Transformed<LogicalPlan>> {
-        let search = plan.apply_with_subqueries(|node| {
+        let search = plan.apply_nested(|node| {
             Ok(if claims_a_shorter_key(node) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
         })?;
-        if search == TreeNodeRecursion::Stop {
-            plan.transform_up_with_subqueries(forget)
-        } else {
-            Ok(Transformed::no(plan))
-        }
+        if search == TreeNodeRecursion::Stop { plan.transform_up_nested(forget) } else { Ok(Transformed::no(plan)) }
     }
 }
 

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use arrow::array::ArrayRef;
 use arrow::datatypes::{DataType, Field, FieldRef};
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::functions_aggregate::first_last::first_value_udaf;
 use datafusion::logical_expr::expr::{AggregateFunction, Case, Sort, WindowFunction};
@@ -19,6 +19,7 @@ use datafusion::logical_expr::{
 use datafusion::optimizer::AnalyzerRule;
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
@@ -120,7 +121,7 @@ impl Enums {
 
     fn rewrite_node(&self, plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         let (schema, names) = (merge_schema(&plan.inputs()), NamePreserver::new(&plan));
-        let rewritten = plan.map_expressions(|expr| {
+        let rewritten = plan.map_exprs(|expr| {
             let name = names.save(&expr);
             let rewritten = expr.transform_up(|expr| self.rewrite(expr, &schema).map(Transformed::yes))?;
             Ok(rewritten.update_data(|expr| name.restore(expr)))
@@ -249,7 +250,7 @@ impl AnalyzerRule for Enums {
         if self.0.is_empty() {
             return Ok(plan);
         }
-        Ok(plan.transform_up_with_subqueries(|plan| self.rewrite_node(plan))?.data)
+        Ok(plan.transform_up_nested(|plan| self.rewrite_node(plan))?.data)
     }
 }
 

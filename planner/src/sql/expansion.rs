@@ -5,13 +5,14 @@ use std::collections::HashMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
 
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Column, DataFusionError, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_plan::ExecutionPlan;
 use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::sql::sqlparser::ast::{CteAsMaterialized, Query, Visit};
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_proto::sqlstate::STATEMENT_TOO_COMPLEX;
 
 use super::errors::external;
@@ -33,13 +34,13 @@ const CASTS_MAX: usize = 16;
 /// Fails with 54001 or 53200 if a plan is too large once each use of a CTE has its own copy.
 pub(super) fn check_size(plan: &LogicalPlan) -> Result<()> {
     let (mut operators, mut terms) = (0, 0);
-    plan.apply_with_subqueries(|node| {
+    plan.apply_nested(|node| {
         operators += 1;
         if operators > OPERATORS_MAX {
             let detail = format!("With its views and CTEs, a plan has more than {OPERATORS_MAX} operators.");
             return Err(too_complex(detail));
         }
-        node.apply_expressions(|expr| {
+        node.apply_exprs(|expr| {
             terms += terms_of(expr);
             Ok(TreeNodeRecursion::Continue)
         })?;
@@ -151,9 +152,7 @@ pub(super) fn check_casts(plan: &LogicalPlan) -> Result<()> {
         })
     }
     let mut most = 0;
-    plan.apply_with_subqueries(|node| {
-        node.apply_expressions(|expr| levels_of(expr, &mut most).map(|_| TreeNodeRecursion::Continue))
-    })?;
+    plan.apply_nested(|node| node.apply_exprs(|expr| levels_of(expr, &mut most).map(|_| TreeNodeRecursion::Continue)))?;
     if most > CASTS_MAX {
         return Err(too_complex(format!("Casts of the results of operators nest at most {CASTS_MAX} levels deep.")));
     }

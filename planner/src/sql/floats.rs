@@ -10,13 +10,14 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Case, Cast, InList};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, LogicalPlan, LogicalPlanBuilder, Union, lit};
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_hyperfunctions::arithmetic::decimal_to_double;
 use meridian_hyperfunctions::numerics::UNLIMITED;
 
@@ -34,7 +35,7 @@ impl AnalyzerRule for Floats {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(rewrite_plan).data()?.transform_up_with_subqueries(zeros::of_plan).data()
+        plan.transform_up_nested(rewrite_plan).data()?.transform_up_nested(zeros::of_plan).data()
     }
 }
 
@@ -48,7 +49,7 @@ fn rewrite_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
     }
     let names = NamePreserver::new(&plan);
-    let plan = plan.map_expressions(|expr| {
+    let plan = plan.map_exprs(|expr| {
         let name = names.save(&expr);
         let rewritten =
             expr.transform_up(|expr| rewrite(expr, &schema)?.transform_data(|expr| Ok(zeros::of_expr(expr, &schema))))?;

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, DataFusionError, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Cast, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -28,6 +28,7 @@ use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Aggregate, Distinct, Expr, ExprSchemable, Extension, LogicalPlan, LogicalPlanBuilder};
 use datafusion::optimizer::AnalyzerRule;
 use meridian_fragment::gap_fill::{Bound, Filled, Filling, Lookup};
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_hyperfunctions::gaps::{GAPFILL, INTERPOLATE, LOCF};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
@@ -53,15 +54,15 @@ impl AnalyzerRule for GapFilling {
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
         let mut has_gaps = false;
-        plan.apply_with_subqueries(|plan| {
+        plan.apply_nested(|plan| {
             has_gaps |= count(plan, &[GAPFILL])? > 0;
             Ok(if has_gaps { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
         })?;
         if !has_gaps {
             return Ok(plan);
         }
-        let filled = plan.transform_down_with_subqueries(fill).data()?;
-        filled.transform_up_with_subqueries(without_gaps).data()
+        let filled = plan.transform_down_nested(fill).data()?;
+        filled.transform_up_nested(without_gaps).data()
     }
 }
 
@@ -205,7 +206,7 @@ impl Select {
 
     /// Finds the calls of `locf` and `interpolate` in the expressions of an operator.
     fn note_calls(&mut self, plan: &LogicalPlan, schema: &DFSchema) -> Result<()> {
-        plan.apply_expressions(|expr| {
+        plan.apply_exprs(|expr| {
             expr.apply(|expr| match expr {
                 Expr::ScalarFunction(call) if [LOCF, INTERPOLATE].contains(&call.name()) => {
                     self.note_call(expr, call, schema)?;
@@ -292,7 +293,7 @@ impl Select {
 /// Replaces calls by the columns of these names.
 fn with_columns(plan: LogicalPlan, calls: &[(Expr, String)]) -> Result<LogicalPlan> {
     let names = NamePreserver::new(&plan);
-    let plan = plan.map_expressions(|expr| {
+    let plan = plan.map_exprs(|expr| {
         let name = names.save(&expr);
         let expr = expr.transform_down(|expr| match calls.iter().find(|(call, _)| *call == expr) {
             Some((_, column)) => {
@@ -400,9 +401,9 @@ const BOUNDS_HINT: &str = "Specify start and finish as arguments or in the WHERE
 /// Names and types of the parameters that are bounds. `plan` has not been analyzed.
 pub(super) fn bound_parameters(plan: &LogicalPlan) -> Result<Vec<(String, SqlType)>> {
     let mut found = Vec::new();
-    plan.apply_with_subqueries(|plan| {
+    plan.apply_nested(|plan| {
         let schema = merge_schema(&plan.inputs());
-        plan.apply_expressions(|expr| {
+        plan.apply_exprs(|expr| {
             expr.apply(|expr| {
                 let args = call_of(expr, GAPFILL).map_or(&[][..], |call| &call.args);
                 // A single third argument is a time zone if it has no type.
@@ -431,7 +432,7 @@ fn without_gaps(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
         schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
     }
     let names = NamePreserver::new(&plan);
-    let plan = plan.map_expressions(|expr| {
+    let plan = plan.map_exprs(|expr| {
         let name = names.save(&expr);
         let expr = expr.transform_up(|expr| match call_of(&expr, GAPFILL) {
             Some(call) => Ok(Transformed::yes(Call::of(call, &schema)?.time_bucket()?)),
@@ -462,7 +463,7 @@ fn call_of<'a>(expr: &'a Expr, name: &str) -> Option<&'a ScalarFunction> {
 /// Number of calls of these functions in the expressions of an operator.
 fn count(plan: &LogicalPlan, names: &[&str]) -> Result<usize> {
     let mut calls = 0;
-    plan.apply_expressions(|expr| {
+    plan.apply_exprs(|expr| {
         calls += count_in(expr, names)?;
         Ok(TreeNodeRecursion::Continue)
     })?;

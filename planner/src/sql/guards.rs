@@ -18,19 +18,20 @@
 //! they stay outside of any CASE, so that bounds on columns are recognized.
 
 use arrow::datatypes::DataType;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::Case;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{BinaryExpr, Expr, ExprSchemable, Filter, LogicalPlan, Operator, Projection, lit};
+use meridian_fragment::{PlanWalk, TreeWalk};
 
 use super::functions::is_total;
 use super::functions::spread::{is_spread, spread};
 
 /// Guards the conditions of a plan, and marks long constants that would be copied for many rows.
 pub(super) fn guard_plan(plan: LogicalPlan) -> Result<LogicalPlan> {
-    plan.transform_down_with_subqueries(|plan| guard_node(plan).map(Transformed::yes)).data()
+    plan.transform_down_nested(|plan| guard_node(plan).map(Transformed::yes)).data()
 }
 
 fn guard_node(plan: LogicalPlan) -> Result<LogicalPlan> {
@@ -41,7 +42,7 @@ fn guard_node(plan: LogicalPlan) -> Result<LogicalPlan> {
         plan => {
             let schema = merge_schema(&plan.inputs());
             let names = NamePreserver::new(&plan);
-            let plan = plan.map_expressions(|expr| {
+            let plan = plan.map_exprs(|expr| {
                 let name = names.save(&expr);
                 let guarded = guard(expr, &schema)?;
                 Ok(guarded.update_data(|expr| name.restore(expr)))

@@ -9,13 +9,14 @@ use std::ops::ControlFlow;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use arrow::datatypes::{DataType, Field, FieldRef};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::Placeholder;
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable, LogicalPlan, ScalarUDF};
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator, UnaryOperator, Value, ValueWithSpan, VisitorMut};
 use datafusion::sql::sqlparser::tokenizer::Span;
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_hyperfunctions::numerics::UNLIMITED;
 use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
@@ -262,8 +263,8 @@ pub(crate) fn holes_as_functions(plan: LogicalPlan) -> Result<LogicalPlan> {
 
 /// Changes all expressions of a plan.
 fn rewrite(plan: LogicalPlan, change: &mut dyn FnMut(Expr) -> Result<Transformed<Expr>>) -> Result<LogicalPlan> {
-    let rewritten = plan.transform_up_with_subqueries(|plan| {
-        let plan = plan.map_expressions(|expr| expr.transform_up(&mut *change))?;
+    let rewritten = plan.transform_up_nested(|plan| {
+        let plan = plan.map_exprs(|expr| expr.transform_up(&mut *change))?;
         // Recomputed for every node, since its inputs may have changed.
         plan.map_data(LogicalPlan::recompute_schema)
     });

@@ -9,7 +9,7 @@ use arrow::array::{Array, ArrayRef, AsArray, Int64Array, ListArray, StringArray,
 use arrow::compute::cast;
 use arrow::datatypes::{DataType, Field, FieldRef, Int64Type, UInt32Type};
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, Result, ScalarValue, internal_err};
 use datafusion::logical_expr::expr::Cast;
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -19,6 +19,7 @@ use datafusion::logical_expr::{
     ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_proto::SqlType;
 
 use super::errors::external;
@@ -44,11 +45,7 @@ impl AnalyzerRule for Identifiers {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        if has_identifiers(&plan)? {
-            plan.transform_up_with_subqueries(|plan| self.plan(plan)).data()
-        } else {
-            Ok(plan)
-        }
+        if has_identifiers(&plan)? { plan.transform_up_nested(|plan| self.plan(plan)).data() } else { Ok(plan) }
     }
 }
 
@@ -64,11 +61,11 @@ fn has_identifiers(plan: &LogicalPlan) -> Result<bool> {
         CatalogType::of_field(field).is_some_and(|found| found.is_written_out() || found == CatalogType::Char)
     };
     let mut found = false;
-    plan.apply_with_subqueries(|plan| {
+    plan.apply_nested(|plan| {
         if let LogicalPlan::TableScan(scan) = plan {
             found |= scan.source.schema().fields().iter().any(|field| is_one(field));
         }
-        plan.apply_expressions(|expr| {
+        plan.apply_exprs(|expr| {
             expr.apply(|expr| {
                 found |= match expr {
                     Expr::Cast(cast) => is_one(&cast.field),
@@ -89,7 +86,7 @@ impl Identifiers {
             schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
         }
         let names = NamePreserver::new(&plan);
-        let plan = plan.map_expressions(|expr| {
+        let plan = plan.map_exprs(|expr| {
             let name = names.save(&expr);
             let rewritten = expr.transform_up(|expr| self.expr(expr, &schema))?;
             Ok(rewritten.update_data(|expr| name.restore(expr)))

@@ -4,10 +4,11 @@
 use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, DFSchemaRef, Result, ScalarValue, TableReference};
 use datafusion::logical_expr::{EmptyRelation, Expr, Join, JoinType, LogicalPlan, LogicalPlanBuilder, SubqueryAlias};
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::{PlanWalk, TreeWalk};
 
 use super::names::HIDDEN;
 
@@ -20,7 +21,7 @@ impl AnalyzerRule for LateralSets {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(|plan| match plan {
+        plan.transform_up_nested(|plan| match plan {
             LogicalPlan::Join(join) => match without_join(&join)? {
                 Some(plan) => Ok(Transformed::yes(plan)),
                 None => Ok(Transformed::no(LogicalPlan::Join(join))),
@@ -129,7 +130,7 @@ impl Left {
         if expr.exists(is_query)? {
             return Ok(None);
         }
-        let bound = expr.clone().transform(|expr| match &expr {
+        let bound = expr.clone().transform_up(|expr| match &expr {
             // Other columns belong to a query further out.
             Expr::OuterReferenceColumn(_, column) => Ok(match self.schema.maybe_index_of_column(column) {
                 Some(index) => Transformed::yes(Expr::Column(Column::new_unqualified(hidden_name(index)))),

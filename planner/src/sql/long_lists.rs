@@ -5,13 +5,14 @@ use datafusion::common::Result;
 use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::expr::InList;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator};
+use meridian_fragment::PlanWalk;
 
 /// Most values of a list that stays whole. Comparing them takes some ten microseconds.
 const VALUES_MAX: usize = 128;
 
 /// Must run after the optimizer, which would join the lists again.
 pub(super) fn halve_long_lists(plan: LogicalPlan) -> Result<LogicalPlan> {
-    let halved = plan.transform_up_with_subqueries(|mut node| {
+    let halved = plan.transform_up_nested(|mut node| {
         let has_changed =
             if let LogicalPlan::Filter(filter) = &mut node { halve(&mut filter.predicate) } else { false };
         Ok(Transformed::new_transformed(node, has_changed))

@@ -12,6 +12,7 @@ use datafusion::logical_expr::{
     Case, Distinct, Expr, ExprFunctionExt, Join, LogicalPlan, LogicalPlanBuilder, ident, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::PlanWalk;
 
 /// Runs when the keys of joins are final, and before subqueries become joins.
 #[derive(Debug)]
@@ -23,7 +24,7 @@ impl AnalyzerRule for Multisets {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        let rewritten = plan.transform_up_with_subqueries(|plan| match plan {
+        let rewritten = plan.transform_up_nested(|plan| match plan {
             LogicalPlan::Join(join) if keeps_duplicates(&join) => by_occurrence(join).map(Transformed::yes),
             plan => Ok(Transformed::no(plan)),
         });

@@ -8,6 +8,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::LogicalPlan;
 use datafusion::optimizer::extract_equijoin_predicate::ExtractEquijoinPredicate;
 use datafusion::optimizer::{ApplyOrder, OptimizerConfig, OptimizerRule};
+use meridian_fragment::PlanWalk;
 
 /// DataFusion's rule for the keys of joins, for `=` alone.
 #[derive(Debug, Default)]
@@ -32,7 +33,7 @@ impl OptimizerRule for StrictKeys {
 
 /// Finds keys for the joins of an optimized plan that have none yet.
 pub(super) fn with_null_keys(plan: LogicalPlan, config: &dyn OptimizerConfig) -> Result<LogicalPlan> {
-    let keyed = plan.transform_up_with_subqueries(|plan| match &plan {
+    let keyed = plan.transform_up_nested(|plan| match &plan {
         LogicalPlan::Join(join) if join.on.is_empty() => ExtractEquijoinPredicate.rewrite(plan, config),
         _ => Ok(Transformed::no(plan)),
     });

@@ -4,7 +4,6 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::tree_node::TreeNode;
 use datafusion::common::{DFSchema, Result, ScalarValue, TableReference};
 use datafusion::logical_expr::expr::{Cast, ScalarFunction};
 use datafusion::logical_expr::planner::{
@@ -12,6 +11,7 @@ use datafusion::logical_expr::planner::{
 };
 use datafusion::logical_expr::{Expr, ExprSchemable, GetFieldAccess, Operator, lit};
 use datafusion::sql::sqlparser::ast::{self, BinaryOperator};
+use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::numerics::numeric_function;
 use meridian_hyperfunctions::parts::extract;
 use meridian_hyperfunctions::times::{interval_divide, interval_multiply};

@@ -9,6 +9,7 @@ use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, Result};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, RecursiveQuery};
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::PlanWalk;
 use meridian_proto::SqlType;
 
 use super::functions::typed::typed;
@@ -22,7 +23,7 @@ impl AnalyzerRule for RecursiveTerms {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        let rewritten = plan.transform_up_with_subqueries(|plan| match plan {
+        let rewritten = plan.transform_up_nested(|plan| match plan {
             LogicalPlan::RecursiveQuery(query) => Ok(Transformed::yes(same_fields(query)?)),
             // Nodes above a changed one must see its new fields.
             plan => Transformed::no(plan).map_data(LogicalPlan::recompute_schema),

@@ -9,6 +9,7 @@ use datafusion::sql::sqlparser::ast::{
     ExcludeSelectItem, Expr, Ident, OrderByExpr, OrderByKind, Query, Select, SelectItem, SetExpr, TableFactor,
     VisitorMut,
 };
+use meridian_fragment::PlanWalk;
 
 use super::calls::function_name;
 use super::change::{any_expression, select};
@@ -46,7 +47,7 @@ fn hide_names(body: &mut SetExpr, sorted: &[String]) -> bool {
 
 /// Whether a sort reads a column that its input does not have.
 pub(super) fn lacks_sort_keys(plan: &LogicalPlan) -> Result<bool, SqlError> {
-    let end = plan.apply_with_subqueries(|node| {
+    let end = plan.apply_nested(|node| {
         let LogicalPlan::Sort(sort) = node else { return Ok(TreeNodeRecursion::Continue) };
         let mut read = sort.expr.iter().flat_map(|key| key.expr.column_refs());
         let has_all = read.all(|column| sort.input.schema().has_column(column));

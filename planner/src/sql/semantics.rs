@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Field, TimeUnit};
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DFSchema, Result, ScalarValue};
 use datafusion::logical_expr::expr::{Case, Cast, InList, ScalarFunction};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
@@ -14,6 +14,7 @@ use datafusion::logical_expr::{
     BinaryExpr, Expr, ExprSchemable, LogicalPlan, Operator, ScalarUDF, WindowFunctionDefinition, binary_expr, lit,
 };
 use datafusion::optimizer::AnalyzerRule;
+use meridian_fragment::{PlanWalk, TreeWalk};
 use meridian_hyperfunctions::arithmetic::{
     decimal_to_double, double_to_real, float_add, float_divide, float_multiply, float_subtract, int_add, int_multiply,
     int_subtract, numeric_to_double, round_half_even,
@@ -53,7 +54,7 @@ impl AnalyzerRule for Semantics {
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
         let rewrite = Rewrite { environment: &self.0, zone: self.0.zone() };
-        plan.transform_up_with_subqueries(|plan| rewrite.plan(plan)).data()
+        plan.transform_up_nested(|plan| rewrite.plan(plan)).data()
     }
 }
 
@@ -70,7 +71,7 @@ impl Rewrite<'_> {
             schema.merge(&DFSchema::try_from_qualified_schema(scan.table_name.clone(), &scan.source.schema())?);
         }
         let names = NamePreserver::new(&plan);
-        let plan = plan.map_expressions(|expr| {
+        let plan = plan.map_exprs(|expr| {
             let name = names.save(&expr);
             let rewritten = expr.transform_up(|expr| self.expr(expr, &schema))?;
             Ok(rewritten.update_data(|expr| name.restore(expr)))

@@ -4,13 +4,14 @@ use std::sync::Arc;
 
 use arrow::datatypes::DataType;
 use datafusion::catalog::TableProvider;
-use datafusion::common::tree_node::{Transformed, TreeNode};
+use datafusion::common::tree_node::Transformed;
 use datafusion::common::{DFSchema, Result};
 use datafusion::logical_expr::planner::{ExprPlanner, PlannerResult, RawBinaryExpr};
 use datafusion::logical_expr::{Expr, ExprSchemable};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast::BinaryOperator;
 use meridian_client::cluster::split::date_time;
+use meridian_fragment::TreeWalk;
 use meridian_proto::sqlstate::{INTERNAL_ERROR, INVALID_PARAMETER_VALUE};
 use meridian_proto::{SqlType, TimeUs};
 
@@ -65,7 +66,7 @@ impl Planning<'_> {
     /// Replaces the parameters in an argument by their values. `None` if they have no values yet.
     pub(super) fn with_values(&self, arg: Expr) -> Result<Option<Expr>, SqlError> {
         let mut known = true;
-        let arg = arg.transform(|expr| match &expr {
+        let arg = arg.transform_up(|expr| match &expr {
             Expr::Placeholder(placeholder) => match self.value_of(&placeholder.id).map_err(external)? {
                 Some(value) => Ok(Transformed::yes(Expr::Literal(value, None))),
                 None => {

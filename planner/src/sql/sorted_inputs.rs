@@ -2,8 +2,9 @@
 //! removes a sort that no operator requires, unless a limit follows it.
 
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder};
+use meridian_fragment::TreeWalk;
 
 /// A limit that no input reaches.
 const ALL_ROWS: usize = i64::MAX as usize;

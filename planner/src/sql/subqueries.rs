@@ -5,12 +5,13 @@
 use std::sync::Arc;
 
 use datafusion::common::config::ConfigOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::{Distinct, Expr, FetchType, LogicalPlan, LogicalPlanBuilder, Subquery};
 use datafusion::optimizer::AnalyzerRule;
 use meridian_fragment::only_one::only_one;
+use meridian_fragment::{PlanWalk, TreeWalk};
 
 use super::functions::single::up_to_two;
 
@@ -23,13 +24,13 @@ impl AnalyzerRule for SingleRows {
     }
 
     fn analyze(&self, plan: LogicalPlan, _config: &ConfigOptions) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(rewrite_plan).data()
+        plan.transform_up_nested(rewrite_plan).data()
     }
 }
 
 fn rewrite_plan(plan: LogicalPlan) -> Result<Transformed<LogicalPlan>> {
     let names = NamePreserver::new(&plan);
-    let plan = plan.map_expressions(|expr| {
+    let plan = plan.map_exprs(|expr| {
         let name = names.save(&expr);
         let rewritten = expr.transform_up(rewrite)?;
         Ok(rewritten.update_data(|expr| name.restore(expr)))

@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use datafusion::common::Result;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::physical_expr::PhysicalExpr;
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, GroupClusteringMode};
@@ -16,7 +16,7 @@ use datafusion::physical_plan::sorts::sort::SortExec;
 use datafusion::physical_plan::sorts::sort_preserving_merge::SortPreservingMergeExec;
 use datafusion::physical_plan::{ExecutionPlan, ExecutionPlanProperties, ReplaceChildrenOptions};
 use meridian_fragment::gap_fill::GapFillExec;
-use meridian_fragment::{BucketAggregateExec, ChunkScanExec, encode};
+use meridian_fragment::{BucketAggregateExec, ChunkScanExec, TreeWalk, encode};
 use tracing::debug;
 
 use super::push_down::absorbed;

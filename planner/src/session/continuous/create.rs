@@ -2,11 +2,11 @@
 
 use std::sync::Arc;
 
-use datafusion::common::tree_node::TreeNode;
 use datafusion::logical_expr::{Expr, LogicalPlan};
 use datafusion::scalar::ScalarValue;
 use datafusion::sql::sqlparser::ast;
 use meridian_client::cluster::split::date_time;
+use meridian_fragment::TreeWalk;
 use meridian_hyperfunctions::{BucketGrid, quote_identifier};
 use meridian_proto::catalog::Table;
 use meridian_proto::continuous::{Bucketing, Continuous, INTERNAL, Progress};

@@ -4,13 +4,14 @@
 use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef};
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Result, internal_err};
 use datafusion::functions::math::expr_fn::random;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, Filter, LogicalPlan, Projection, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF,
     ScalarUDFImpl, Signature, Sort, TypeSignature, Volatility, ident, lit,
 };
+use meridian_fragment::{PlanWalk, TreeWalk};
 use tokio::runtime::Handle;
 use tokio::task::block_in_place;
 
@@ -27,13 +28,13 @@ impl Effects {
         let effects = Self { routines };
         let search =
             |expr: &Expr| Ok(if effects.are_in(expr) { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue });
-        let end = plan.apply_with_subqueries(|node| node.apply_expressions(search))?;
+        let end = plan.apply_nested(|node| node.apply_exprs(search))?;
         Ok((end == TreeNodeRecursion::Stop).then_some(effects))
     }
 
     /// Prepares a plan for the optimizer.
     pub(crate) fn protect(&self, plan: LogicalPlan) -> Result<LogicalPlan> {
-        plan.transform_up_with_subqueries(|plan| match plan {
+        plan.transform_up_nested(|plan| match plan {
             LogicalPlan::Sort(sort) => {
                 Ok(self.postponed(&sort)?.map_or(Transformed::no(LogicalPlan::Sort(sort)), Transformed::yes))
             }
@@ -113,7 +114,7 @@ pub(crate) fn obey_conditions(plan: LogicalPlan) -> Result<LogicalPlan> {
     };
     let within_case =
         |expr: Expr| if matches!(expr, Expr::Case(_)) { expr.transform_up(block) } else { Ok(Transformed::no(expr)) };
-    plan.transform_up_with_subqueries(|node| node.map_expressions(|expr| expr.transform_down(within_case))).data()
+    plan.transform_up_nested(|node| node.map_exprs(|expr| expr.transform_down(within_case))).data()
 }
 
 /// Whether a built-in function changes something. Sizes only read, and a sleep or an advisory lock must stay

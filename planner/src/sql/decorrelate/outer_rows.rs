@@ -13,6 +13,7 @@ use datafusion::logical_expr::{
     ExprFunctionExt, LogicalPlan, LogicalPlanBuilder, MaterializedCte, MaterializedCteId, MaterializedCtePlan,
     MaterializedCteScan, WindowFrame,
 };
+use meridian_fragment::PlanWalk;
 use meridian_proto::SqlType;
 
 use super::scope::OuterColumn;
@@ -83,7 +84,7 @@ impl<'a> OuterRows<'a> {
         }
         // Only the query itself reads the rows, so its scan is replaced by their plan and nothing is materialized.
         let mut body = Some(self.body);
-        let whole = plan.transform_down_with_subqueries(|node| match node {
+        let whole = plan.transform_down_nested(|node| match node {
             LogicalPlan::MaterializedCte(MaterializedCtePlan::Scan(ref scan)) if scan.id == self.id => {
                 Ok(body.take().map_or(Transformed::no(node), Transformed::yes))
             }

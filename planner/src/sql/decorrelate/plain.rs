@@ -1,10 +1,11 @@
 //! Finds subqueries that DataFusion turns into joins itself, with right results: those that name outer columns only in
 //! WHERE.
 
-use datafusion::common::tree_node::{TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Column, JoinType, Result};
 use datafusion::logical_expr::utils::split_conjunction;
 use datafusion::logical_expr::{BinaryExpr, Expr, LogicalPlan, Operator, Projection};
+use meridian_fragment::{PlanWalk, TreeWalk};
 
 use super::scope::{has_subquery, outer_columns, subquery_of};
 
@@ -33,7 +34,7 @@ fn aggregates_twice(plan: &LogicalPlan) -> Result<bool> {
         count +=
             usize::from(matches!(node, LogicalPlan::Aggregate(_) | LogicalPlan::Distinct(_) | LogicalPlan::Window(_)));
         has_single_row |= matches!(node, LogicalPlan::Aggregate(aggregate) if aggregate.group_expr.is_empty());
-        node.apply_expressions(|expr| {
+        node.apply_exprs(|expr| {
             has_ours = has_ours || expr.exists(|expr| Ok(!is_left_to_datafusion(expr)?))?;
             Ok(TreeNodeRecursion::Continue)
         })

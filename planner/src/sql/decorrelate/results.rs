@@ -1,6 +1,6 @@
 //! Joins the results of subqueries to their outer rows.
 
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, JoinType, Result, ScalarValue};
 use datafusion::functions_aggregate::bool_and_or::bool_or;
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison, SetQuantifier, in_subquery_tuple_values};
@@ -8,6 +8,7 @@ use datafusion::logical_expr::utils::conjunction;
 use datafusion::logical_expr::{
     BinaryExpr, Expr, Filter, LogicalPlan, LogicalPlanBuilder, Operator, Projection, lit, when,
 };
+use meridian_fragment::TreeWalk;
 
 use super::outer_rows::OuterRows;
 use super::plain::is_left_to_datafusion;

@@ -5,12 +5,13 @@
 use std::sync::Arc;
 
 use arrow::datatypes::FieldRef;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNode, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
 use datafusion::common::{Column, DFSchema, ExprSchema, Result};
 use datafusion::logical_expr::expr::{Exists, InSubquery, SetComparison};
 use datafusion::logical_expr::expr_rewriter::NamePreserver;
 use datafusion::logical_expr::utils::merge_schema;
 use datafusion::logical_expr::{Cast, Expr, Join, LogicalPlan, Subquery};
+use meridian_fragment::{PlanWalk, TreeWalk};
 
 /// A column of the outer query, with the type that it was planned with.
 pub(super) type OuterColumn = (Column, FieldRef);
@@ -60,7 +61,7 @@ struct Finder {
 impl Finder {
     fn plan(&mut self, plan: &LogicalPlan) -> Result<()> {
         let schema = merge_schema(&plan.inputs());
-        plan.apply_expressions(|expr| expr.apply(|expr| self.expr(expr, &schema)))?;
+        plan.apply_exprs(|expr| expr.apply(|expr| self.expr(expr, &schema)))?;
         if let LogicalPlan::Join(join) = plan {
             self.plan(&join.left)?;
             return self.within(join.left.schema(), &join.right);
@@ -122,7 +123,7 @@ impl<'a> Replacer<'a> {
     pub(super) fn plan(&mut self, plan: LogicalPlan) -> Result<LogicalPlan> {
         let schema = merge_schema(&plan.inputs());
         let names = NamePreserver::new(&plan);
-        let plan = plan.map_expressions(|expr| {
+        let plan = plan.map_exprs(|expr| {
             let name = names.save(&expr);
             let expr = expr.transform_down(|expr| self.outer(expr, &schema))?;
             Ok(expr.update_data(|expr| name.restore(expr)))

@@ -7,6 +7,7 @@ use datafusion::catalog::cte_worktable::CteWorkTable;
 use datafusion::common::{Column, Result, TableReference};
 use datafusion::datasource::provider_as_source;
 use datafusion::logical_expr::{Expr, LogicalPlan, LogicalPlanBuilder, RecursiveQuery, TableScan};
+use meridian_fragment::TreeWalk;
 
 use super::{Domain, Pushed, columns_of, named};
 use crate::sql::recursion::same_fields;
@@ -26,7 +27,6 @@ impl WorkTable {
     }
 
     pub(super) fn is_in(&self, plan: &LogicalPlan) -> bool {
-        use datafusion::common::tree_node::TreeNode;
         let is_it = |node: &LogicalPlan| Ok(matches!(node, LogicalPlan::TableScan(scan) if self.is_read_by(scan)));
         // The closure never fails.
         plan.exists(is_it).unwrap_or(false)
