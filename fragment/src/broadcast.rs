@@ -15,7 +15,7 @@ use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr};
-use datafusion::physical_plan::execution_plan::{Boundedness, ChildrenPropertiesMode, EmissionType};
+use datafusion::physical_plan::execution_plan::{Boundedness, EmissionType};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
     DisplayAs, DisplayFormatType, ExecutionPlan, Partitioning, PlanProperties, ReplaceChildrenOptions,
@@ -23,6 +23,8 @@ use datafusion::physical_plan::{
 use futures::TryStreamExt;
 use meridian_proto::SqlType;
 use meridian_proto::key_hash::{Prehashed, key_hashes};
+
+use crate::operator_methods;
 
 /// Returns the input's columns, those of the broadcast rows, and the mark.
 #[derive(Debug)]
@@ -119,6 +121,8 @@ impl DisplayAs for BroadcastJoinExec {
 }
 
 impl ExecutionPlan for BroadcastJoinExec {
+    operator_methods!(rebuilt);
+
     fn name(&self) -> &'static str {
         "BroadcastJoin"
     }
@@ -150,10 +154,6 @@ impl ExecutionPlan for BroadcastJoinExec {
     ) -> Result<Arc<dyn ExecutionPlan>> {
         let [input] = children.as_slice() else { return internal_err!("a broadcast join has one input") };
         Ok(Arc::new(Self::try_new(Arc::clone(input), self.rows().clone(), self.condition().clone())?))
-    }
-
-    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        self.replace_children(children, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {

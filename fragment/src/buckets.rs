@@ -13,7 +13,7 @@ use arrow::datatypes::{
     DataType, Decimal128Type, Decimal256Type, IntervalMonthDayNano, Schema, SchemaRef, TimeUnit, i256,
 };
 use arrow::util::display::FormatOptions;
-use datafusion::common::tree_node::{Transformed, TransformedResult, TreeNodeRecursion};
+use datafusion::common::tree_node::{Transformed, TransformedResult};
 use datafusion::common::{DataFusionError, Result, internal_err, plan_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::aggregate::AggregateFunctionExpr;
@@ -33,6 +33,7 @@ use meridian_proto::time::BUCKET_ORIGIN_US;
 use crate::bound::{self, Bound, exact_bound_of};
 use crate::leaf::{ChunkScanExec, ChunkSource, leaf_of, source_of};
 use crate::metadata::properties_over;
+use crate::operator_methods;
 use crate::trace::{Predicate, Trace, columns_of, trace, with_leaf};
 use crate::walk::TreeWalk;
 use crate::want::{Buckets, Grid, Measure, Top, Want};
@@ -557,6 +558,8 @@ impl DisplayAs for BucketAggregateExec {
 }
 
 impl ExecutionPlan for BucketAggregateExec {
+    operator_methods!(no_expressions, rebuilt);
+
     fn name(&self) -> &'static str {
         "BucketAggregate"
     }
@@ -569,22 +572,11 @@ impl ExecutionPlan for BucketAggregateExec {
         vec![&self.input]
     }
 
-    fn apply_expressions(
-        &self,
-        _visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
-    }
-
     fn replace_children(
         self: Arc<Self>,
         children: Vec<Arc<dyn ExecutionPlan>>,
         _options: ReplaceChildrenOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
-        over(children)
-    }
-
-    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
         over(children)
     }
 

@@ -16,7 +16,7 @@ use datafusion::common::{Result, internal_err, plan_err};
 use datafusion::execution::memory_pool::{MemoryConsumer, MemoryLimit, MemoryReservation};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::{EquivalenceProperties, PhysicalExpr, PhysicalSortExpr};
-use datafusion::physical_plan::execution_plan::{ChildrenPropertiesMode, EmissionType, SchedulingType};
+use datafusion::physical_plan::execution_plan::{EmissionType, SchedulingType};
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
@@ -26,6 +26,7 @@ use futures::{StreamExt, stream};
 
 use self::kept::{Kept, Leaving};
 use self::sorting::{firsts_by_sorting, nothing};
+use crate::operator_methods;
 use crate::walk::TreeWalk;
 
 /// Rows that a part keeps before it emits them and starts again. 128 Ki x 100 bytes = 12.5 MiB.
@@ -247,6 +248,8 @@ impl DisplayAs for FirstRowsExec {
 }
 
 impl ExecutionPlan for FirstRowsExec {
+    operator_methods!(rebuilt);
+
     fn name(&self) -> &'static str {
         "FirstRows"
     }
@@ -281,10 +284,6 @@ impl ExecutionPlan for FirstRowsExec {
         };
         let first = Self::try_new(self.mode, self.keys.clone(), self.order.clone(), input)?;
         Ok(Arc::new(first.sorted(self.sorted_by.clone())?))
-    }
-
-    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        self.replace_children(children, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {

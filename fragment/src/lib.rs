@@ -10,6 +10,7 @@
 //! Modules in order; each uses only those above it.
 
 mod walk;
+mod operator;
 mod want;
 mod bound;
 mod leaf;

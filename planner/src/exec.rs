@@ -3,6 +3,7 @@
 //!
 //! Modules in order; each uses only those above it.
 
+pub(crate) mod operators;
 pub(crate) mod prune;
 mod gathered;
 pub(crate) mod source;

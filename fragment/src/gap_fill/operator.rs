@@ -6,14 +6,13 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use arrow::compute::SortOptions;
 use arrow::datatypes::SchemaRef;
-use datafusion::common::tree_node::TreeNodeRecursion;
 use datafusion::common::{Result, ScalarValue, internal_err, plan_err};
 use datafusion::execution::{SendableRecordBatchStream, TaskContext};
 use datafusion::physical_expr::expressions::Column;
 use datafusion::physical_expr::{
     EquivalenceProperties, LexOrdering, OrderingRequirements, PhysicalExpr, PhysicalSortExpr,
 };
-use datafusion::physical_plan::execution_plan::{ChildrenPropertiesMode, EmissionType};
+use datafusion::physical_plan::execution_plan::EmissionType;
 use datafusion::physical_plan::metrics::{BaselineMetrics, ExecutionPlanMetricsSet, MetricsSet};
 use datafusion::physical_plan::stream::RecordBatchStreamAdapter;
 use datafusion::physical_plan::{
@@ -25,6 +24,7 @@ use futures::{FutureExt, StreamExt, TryStreamExt, stream};
 
 use super::filler::{Filler, one_row};
 use super::filling::Filling;
+use crate::operator_methods;
 
 #[derive(Debug)]
 pub struct GapFillExec {
@@ -89,6 +89,8 @@ impl DisplayAs for GapFillExec {
 }
 
 impl ExecutionPlan for GapFillExec {
+    operator_methods!(no_expressions, rebuilt);
+
     fn name(&self) -> &'static str {
         "GapFillExec"
     }
@@ -114,13 +116,6 @@ impl ExecutionPlan for GapFillExec {
         }
     }
 
-    fn apply_expressions(
-        &self,
-        _visit: &mut dyn FnMut(&Arc<dyn PhysicalExpr>) -> Result<TreeNodeRecursion>,
-    ) -> Result<TreeNodeRecursion> {
-        Ok(TreeNodeRecursion::Continue)
-    }
-
     fn replace_children(
         self: Arc<Self>,
         children: Vec<Arc<dyn ExecutionPlan>>,
@@ -130,10 +125,6 @@ impl ExecutionPlan for GapFillExec {
         let Some(rows) = children.next() else { return internal_err!("gaps are filled without rows") };
         let settings = children.next().map_or_else(|| self.settings.clone(), Settings::Query);
         Ok(Arc::new(Self::try_new(rows, settings, Arc::clone(&self.filling), self.schema())?))
-    }
-
-    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        self.replace_children(children, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {

@@ -17,6 +17,7 @@ use datafusion::physical_plan::projection::ProjectionExec;
 use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::{BroadcastJoinExec, ChunkScanExec, JoinCondition, TreeWalk, Want};
 
+use super::operators::facts_of;
 use super::remote_scan::RemoteScanExec;
 use super::rules::push_down::for_shards;
 use super::shippable::shippable;
@@ -69,7 +70,7 @@ impl<'a> Cut<'a> {
             [left, right] => return self.join(plan, (left, right), &row),
             _ => return None,
         };
-        if matches!(plan.name(), "RepartitionExec" | "CoalescePartitionsExec" | "CooperativeExec") {
+        if facts_of(plan.as_ref()).is_exchange {
             return self.fragment(input, row);
         }
         let below = self.fragment(input, row.into_iter().map(|at| source_of(plan, at)).collect::<Option<_>>()?)?;

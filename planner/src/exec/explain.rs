@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use datafusion::physical_plan::aggregates::{AggregateExec, GroupClusteringMode};
+use datafusion::physical_plan::aggregates::{AggregateExec, AggregateMode, GroupClusteringMode};
 use datafusion::physical_plan::filter::FilterExec;
 use datafusion::physical_plan::joins::{HashJoinExec, NestedLoopJoinExec, SortMergeJoinExec};
 use datafusion::physical_plan::limit::{GlobalLimitExec, LocalLimitExec};
@@ -17,6 +17,7 @@ use meridian_client::cluster::CatalogView;
 use meridian_fragment::{BroadcastJoinExec, FirstRowsExec, FirstRowsMode, KeySort, Want, leaf_of};
 use serde_json::{Map, Value, json};
 
+use super::operators::facts_of;
 use super::remote_scan::RemoteScanExec;
 
 /// Times of an EXPLAIN ANALYZE.
@@ -172,8 +173,7 @@ fn draw(plan: &dyn ExecutionPlan, view: &CatalogView, analyzed: bool) -> Drawn {
 }
 
 fn is_plumbing(plan: &dyn ExecutionPlan) -> bool {
-    matches!(plan.name(), "RepartitionExec" | "CoalescePartitionsExec" | "CoalesceBatchesExec" | "CooperativeExec")
-        || (plan.is::<ProjectionExec>() && !plan.children().is_empty())
+    facts_of(plan).is_exchange || (plan.is::<ProjectionExec>() && !plan.children().is_empty())
 }
 
 fn title(plan: &dyn ExecutionPlan) -> String {
@@ -196,23 +196,7 @@ fn title(plan: &dyn ExecutionPlan) -> String {
             FirstRowsMode::Whole => "First Rows".to_owned(),
         };
     }
-    match plan.name() {
-        "SortExec" => "Sort".to_owned(),
-        "SortPreservingMergeExec" => "Merge Append".to_owned(),
-        "FilterExec" => "Filter".to_owned(),
-        "ProjectionExec" | "PlaceholderRowExec" | "EmptyExec" => "Result".to_owned(),
-        "GlobalLimitExec" | "LocalLimitExec" => "Limit".to_owned(),
-        "BroadcastJoin" => "Broadcast Join".to_owned(),
-        "HashJoinExec" => "Hash Join".to_owned(),
-        "NestedLoopJoinExec" | "CrossJoinExec" => "Nested Loop".to_owned(),
-        "SortMergeJoinExec" => "Merge Join".to_owned(),
-        "UnionExec" => "Append".to_owned(),
-        "WindowAggExec" | "BoundedWindowAggExec" => "WindowAgg".to_owned(),
-        "DataSourceExec" => "Values Scan".to_owned(),
-        "MetadataAggregate" => "Metadata Aggregate".to_owned(),
-        "BucketAggregate" => "Bucket Aggregate".to_owned(),
-        other => other.trim_end_matches("Exec").to_owned(),
-    }
+    facts_of(plan).title.unwrap_or(plan.name().trim_end_matches("Exec")).to_owned()
 }
 
 /// Details of an operator, in DataFusion's words.
@@ -341,31 +325,10 @@ fn pushed(scan: &RemoteScanExec) -> Vec<&'static str> {
     let mut pushed = Vec::new();
     let mut node = Some(scan.fragment());
     while let Some(plan) = node {
-        let name = match plan.name() {
-            "AggregateExec"
-                if format!("{:?}", plan.downcast_ref::<AggregateExec>().map(AggregateExec::mode))
-                    .contains("Partial") =>
-            {
-                "partial aggregate"
-            }
-            "AggregateExec" => "aggregate",
-            "SortExec" if plan.fetch().is_some() => "top-N",
-            "GapFillExec" => "gap filling",
-            "LocalLimitExec" | "GlobalLimitExec" => "limit",
-            "FilterExec" => "filter",
-            "BroadcastJoin" => "join",
-            "MetadataAggregate" => "metadata",
-            "BucketAggregate" => "buckets",
-            "FirstRows" => "first rows",
-            "SkipScan" => "skip scan",
-            "MergeScan" => "order",
-            "LastPointScan" | "FirstPointScan" | "SeriesEndsScan" => "series ends",
-            "ProjectionExec" => "projection",
-            _ => "",
-        };
-        if !name.is_empty() && !pushed.contains(&name) {
-            pushed.push(name);
-        }
+        let mode = plan.downcast_ref::<AggregateExec>().map(AggregateExec::mode);
+        let is_partial = matches!(mode, Some(AggregateMode::Partial | AggregateMode::PartialReduce));
+        let word = if is_partial { Some("partial aggregate") } else { facts_of(plan.as_ref()).pushed };
+        pushed.extend(word.filter(|word| !pushed.contains(word)));
         node = plan.children().first().copied();
     }
     if leaf_of(scan.fragment()).is_some_and(|leaf| leaf.projection().len() < leaf.table_schema().fields().len()) {

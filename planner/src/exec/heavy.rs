@@ -28,6 +28,7 @@ use tokio::sync::mpsc;
 use tokio::task::{JoinError, JoinHandle};
 use tokio_util::sync::CancellationToken;
 
+use super::operators::facts_of;
 use super::windows::counted;
 use crate::error::SqlError;
 use crate::outcome::RowStream;
@@ -71,14 +72,7 @@ impl Drop for HeavyThreads {
 
 /// Whether a plan has an operator that turns few rows into many, or computes over many rows at once.
 pub(crate) fn is_heavy(plan: &dyn ExecutionPlan) -> bool {
-    multiplies(plan) || plan.children().into_iter().any(|child| is_heavy(child.as_ref()))
-}
-
-fn multiplies(plan: &dyn ExecutionPlan) -> bool {
-    let name = plan.name();
-    name.ends_with("JoinExec")
-        || name.ends_with("WindowAggExec")
-        || matches!(name, "GapFillExec" | "LazyMemoryExec" | "RecursiveQueryExec" | "SeriesExec" | "UnnestExec")
+    facts_of(plan).is_heavy || plan.children().into_iter().any(|child| is_heavy(child.as_ref()))
 }
 
 /// The same plan, but its heavy operators yield at every batch and end soon after `cancel`, and its
@@ -88,7 +82,7 @@ pub(crate) fn stoppable(plan: Arc<dyn ExecutionPlan>, cancel: &CancellationToken
         return Ok(plan);
     }
     let rewritten = plan.transform_up(|node| {
-        if !multiplies(node.as_ref()) {
+        if !facts_of(node.as_ref()).is_heavy {
             return Ok(Transformed::no(node));
         }
         let node = counted(with_stop(node, cancel)?);

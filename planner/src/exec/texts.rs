@@ -9,9 +9,11 @@ use std::sync::Arc;
 
 use arrow::datatypes::{DataType, Schema};
 use datafusion::physical_plan::ExecutionPlan;
+use datafusion::physical_plan::sorts::sort::SortExec;
 use meridian_proto::ColumnId;
 use meridian_proto::catalog::{Table, TableKind};
 
+use super::operators::{Texts, facts_of};
 use super::remote_scan::RemoteScanExec;
 
 /// Number of rows in a batch of plans that store texts.
@@ -21,15 +23,6 @@ pub(crate) const TURN_BYTES: usize = 32 << 20;
 
 /// Maximum LIMIT of a sort that counts as storing few rows.
 const SHORT_ROWS_MAX: usize = 10_000;
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Texts {
-    /// No operator of the plan stores or rebuilds rows with texts.
-    None,
-    /// Texts are few or short: names of series, or the first rows of a sort.
-    Short,
-    Long,
-}
 
 /// The kind of texts that the operators of a plan store.
 pub(crate) fn texts_of(plan: &dyn ExecutionPlan) -> Texts {
@@ -46,14 +39,8 @@ pub(crate) fn texts_of(plan: &dyn ExecutionPlan) -> Texts {
 
 /// The kind of texts that an operator stores if its rows have texts.
 fn holds(plan: &dyn ExecutionPlan) -> Texts {
-    let name = plan.name();
-    match name {
-        "SortExec" if plan.fetch().is_some_and(|rows| rows <= SHORT_ROWS_MAX) => Texts::Short,
-        "GapFillExec" | "RepartitionExec" | "SortPreservingMergeExec" => Texts::Short,
-        "AggregateExec" | "SortExec" => Texts::Long,
-        _ if name.ends_with("JoinExec") || name.ends_with("WindowAggExec") => Texts::Long,
-        _ => Texts::None,
-    }
+    let is_short_sort = plan.is::<SortExec>() && plan.fetch().is_some_and(|rows| rows <= SHORT_ROWS_MAX);
+    if is_short_sort { Texts::Short } else { facts_of(plan).texts }
 }
 
 fn has_texts(schema: &Schema) -> bool {

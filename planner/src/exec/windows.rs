@@ -27,7 +27,7 @@ use datafusion::physical_plan::{
 };
 use futures::stream::{self, BoxStream};
 use futures::{Stream, StreamExt, TryStreamExt};
-use meridian_fragment::{Account, charged};
+use meridian_fragment::{Account, charged, operator_methods};
 use meridian_proto::rows::batch_bytes;
 
 /// Memory that a window holds without a reservation, so that small partitions pass beside a sort that fills the pool.
@@ -237,6 +237,8 @@ impl DisplayAs for CountedExec {
 }
 
 impl ExecutionPlan for CountedExec {
+    operator_methods!(rebuilt);
+
     fn name(&self) -> &str {
         self.operator.name()
     }
@@ -262,10 +264,6 @@ impl ExecutionPlan for CountedExec {
         options: ReplaceChildrenOptions,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         Ok(Self::of(Arc::clone(&self.operator).replace_children(children, options)?, self.part.clone()))
-    }
-
-    fn with_new_children(self: Arc<Self>, children: Vec<Arc<dyn ExecutionPlan>>) -> Result<Arc<dyn ExecutionPlan>> {
-        self.replace_children(children, ReplaceChildrenOptions::new(ChildrenPropertiesMode::Recompute))
     }
 
     fn execute(&self, partition: usize, context: Arc<TaskContext>) -> Result<SendableRecordBatchStream> {
