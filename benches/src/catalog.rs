@@ -37,7 +37,7 @@ pub fn run(nodes: u64, chunks: u32) -> Result<Vec<Figure>, Error> {
         // A plan or an image may hold a clone meanwhile, which makes changes dearer.
         let before = catalog.clone();
         times.of(&format!("{name}, catalog"), || apply(&mut catalog, command))?;
-        let changed = catalog.take_changed().iter().filter_map(|key| catalog.noun(key)).collect();
+        let changed = catalog.take_changed().iter().filter_map(|key| catalog.catalog_object(key)).collect();
         let delta = CatalogDelta { from: before.version(), to: catalog.version(), changed, removed: vec![] };
         view = times.of(&format!("{name}, view"), || view.apply(&delta))?;
     }

@@ -1,5 +1,5 @@
 //! An UPDATE or DELETE on one shard. Its fragment finds the old rows and computes the new ones. They are collected by
-//! chunk, and offered to the gateway in rounds. The next round begins when the gateway has had all portions written.
+//! chunk, and offered to the gateway in rounds. The next round begins when the gateway has had all of them written.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt::Display;
@@ -24,7 +24,7 @@ use meridian_proto::{ChunkId, Refusal, TransactionId, Ts, wire};
 use tokio::sync::oneshot;
 use tracing::debug;
 
-use crate::portions::{Portion, PortionKey};
+use crate::pending_rows::{PendingKey, PendingRows};
 use crate::reads::Results;
 use crate::request::ScanCall;
 use crate::service::Inner;
@@ -35,7 +35,7 @@ const ROUND_BYTES: usize = 8 << 20;
 /// Memory of a deleted row: its hash, its lock, and the lock of a key.
 const GONE_BYTES: usize = 32;
 
-/// A running change. Dropping it ends the scan and discards the portions that are not written.
+/// A running change. Dropping it ends the scan and discards the rows that are not written.
 struct Change {
     service: Arc<Inner>,
     call: ScanCall,
@@ -48,7 +48,7 @@ struct Change {
     /// Rows of the scan that are not collected yet, each with the memory that they will take.
     slices: VecDeque<(RecordBatch, usize)>,
     round: Round,
-    offered: Vec<(PortionKey, oneshot::Receiver<()>)>,
+    offered: Vec<(PendingKey, oneshot::Receiver<()>)>,
     twins: Twins,
     memory: MemoryReservation,
 }
@@ -68,7 +68,7 @@ struct Round {
     bytes: usize,
 }
 
-/// A portion in the making.
+/// Rows that are collected to become [`PendingRows`].
 #[derive(Default)]
 struct Found {
     hashes: Vec<u128>,
@@ -84,7 +84,7 @@ impl Inner {
         layout: wire::RowChange,
     ) -> Result<ScanParts, Refusal> {
         let (transaction, _) = call.own.ok_or_else(|| malformed("no transaction"))?;
-        let view = self.office.view(call.version).await?;
+        let view = self.roles.view(call.version).await?;
         let results = self.scan(call.clone()).await?;
         let change = Box::new(Change {
             service: Arc::clone(self),
@@ -99,7 +99,7 @@ impl Inner {
             round: Round::default(),
             offered: Vec::new(),
             twins: Twins::default(),
-            memory: self.portions.reservation(),
+            memory: self.pending.reservation(),
         });
         Ok(Box::pin(stream::try_unfold(change, |mut change| async move {
             Ok(change.next().await?.map(|part| (part, change)))
@@ -133,7 +133,7 @@ impl Change {
         let (node, mut views) = (self.service.node, self.service.cluster.catalog.subscribe());
         let leads_all =
             |view: &CatalogView| chunks.iter().all(|id| view.chunk(*id).is_some_and(|of| of.primary == node));
-        // A successor may answer the write. The portion would then stay here for ever.
+        // A successor may answer the write. The rows would then stay here for ever.
         let deposed = async { views.wait_for(|view| !leads_all(view)).await.is_ok() };
         tokio::select! {
             biased;
@@ -230,8 +230,8 @@ impl Change {
         let Round { chunks, row_count, bytes } = take(&mut self.round);
         debug!(query = self.call.query, chunks = chunks.len(), row_count, bytes, "rows to change found");
         for (chunk, found) in chunks {
-            let portion = found.finish(&self.table, self.call.snapshot)?;
-            self.offered.push(self.service.portions.insert(self.transaction, chunk, portion));
+            let pending = found.finish(&self.table, self.call.snapshot)?;
+            self.offered.push(self.service.pending.insert(self.transaction, chunk, pending));
         }
         let portions =
             self.offered.iter().map(|((_, chunk, id), _)| wire::Portion { chunk: chunk.0, id: *id }).collect();
@@ -241,7 +241,7 @@ impl Change {
 
 impl Drop for Change {
     fn drop(&mut self) {
-        self.service.portions.remove(self.offered.iter().map(|(key, _)| *key));
+        self.service.pending.remove(self.offered.iter().map(|(key, _)| *key));
     }
 }
 
@@ -280,7 +280,7 @@ impl Found {
         Ok(())
     }
 
-    fn finish(self, table: &Table, snapshot: Ts) -> Result<Portion, Refusal> {
+    fn finish(self, table: &Table, snapshot: Ts) -> Result<PendingRows, Refusal> {
         let Self { mut hashes, time, keys, come } = self;
         hashes.sort_unstable();
         hashes.dedup();
@@ -288,7 +288,7 @@ impl Found {
         let gone = (!hashes.is_empty()).then(|| (Arc::new(DeletedRows { time, hashes: Some(hashes) }), snapshot));
         let schema = table.schema.arrow();
         let come = come.iter().map(|rows| with_schema(rows, &schema)).collect::<Result<Vec<_>, _>>()?;
-        Ok(Portion { gone, come: encode_rows(&concat_batches(&schema, &come).map_err(malformed)?)?, locks })
+        Ok(PendingRows { gone, come: encode_rows(&concat_batches(&schema, &come).map_err(malformed)?)?, locks })
     }
 }
 

@@ -6,11 +6,11 @@ use futures::FutureExt;
 use meridian_engine::{Question, Shard, Write};
 use meridian_proto::{Refusal, Ts};
 
-use crate::office::Office;
+use crate::replica_roles::ReplicaRoles;
 
 /// Awaits `wait`, and returns the floor that holds afterwards. Whoever ends a wait may have taken a snapshot meanwhile.
 pub async fn after_wait(
-    office: &Office,
+    roles: &ReplicaRoles,
     floor: Option<Ts>,
     wait: impl Future<Output = Result<(), Refusal>>,
 ) -> Result<Option<Ts>, Refusal> {
@@ -19,7 +19,7 @@ pub async fn after_wait(
         return done.map(|()| floor);
     }
     wait.await?;
-    if floor.is_none() { Ok(None) } else { office.timestamp().await.map(Some) }
+    if floor.is_none() { Ok(None) } else { roles.timestamp().await.map(Some) }
 }
 
 /// Has the chunk promise that the write commits above `floor` (R12). The write's snapshot cannot carry the floor,

@@ -43,7 +43,7 @@ impl Inner {
             shard.begin_read(chunk, epoch, snapshot).await?;
             shard.invalidations(chunk, epoch, since)
         };
-        let times = self.seat(version, reference).await?.shard.call(Lane::Write, read).await?;
+        let times = self.local_chunk(version, reference).await?.shard.call(Lane::Write, read).await?;
         Ok(times.into_iter().map(|(min, max)| wire::ChangedTimes { chunk: chunk.0, min, max }).collect())
     }
 }

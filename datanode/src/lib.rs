@@ -2,12 +2,12 @@
 //!
 //! [`DataNode`] locks its folder (`identity`), starts a shard per core (`bridge`) and announces its new incarnation to
 //! meta. Then its `service` answers requests. It parses a request and waits for the catalog version under which the
-//! request was made. It takes office for a chunk on the chunk's first use (`office`), and passes the work to the
-//! chunk's shard. Reads run a fragment there (`scan`); maintenance rewrites whole chunks (`upkeep`). A chunk is sealed
+//! request was made. It takes office for a chunk on the chunk's first use (`replica_roles`), and passes the work to the
+//! chunk's shard. Reads run a fragment there (`scan`); maintenance rewrites whole chunks (`maintenance`). A chunk is sealed
 //! before the catalog removes it (`seal`). A dropped chunk reports its decisions before its files are
 //! deleted (`retire`). Transactions that gateways leave open are ended (`renewals`, `settle`); until then they may hold
 //! `locks`. `orders` sends heartbeats to meta's leader and deletes chunks that the catalog no longer lists.
-//! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `portions` that the gateway locks and writes.
+//! An UPDATE or DELETE is a scan whose rows stay here (`changes`), as `pending_rows` that the gateway locks and writes.
 //! `replication` connects the replicas of a chunk on different nodes. The `watchdog` notices a hung shard or disk.
 //! All of them see the catalog through `lineage`, which refuses one that is older than the folder has `seen`.
 //!
@@ -22,15 +22,15 @@ mod readers;
 pub mod identity;
 mod seen;
 mod lineage;
-mod office;
+mod replica_roles;
 mod floor;
 mod replication;
 mod renewals;
 mod statement_error;
 mod scan;
 mod seal;
-mod upkeep;
-mod portions;
+mod maintenance;
+mod pending_rows;
 mod service;
 mod outcomes;
 mod endable;

@@ -202,7 +202,7 @@ fn evidence_in(Stored { chunk, table, epoch }: Stored, view: &CatalogView, last_
 
 #[cfg(test)]
 mod tests {
-    use meridian_proto::catalog::{CatalogDelta, Noun};
+    use meridian_proto::catalog::{CatalogDelta, CatalogObject};
     use meridian_proto::era;
 
     use super::*;
@@ -210,7 +210,8 @@ mod tests {
 
     /// A view of `version` with eras of (first version, mark).
     fn view(version: u64, eras: &[(u64, u64)]) -> Arc<CatalogView> {
-        let era = |(first, mark): &(u64, u64)| Noun::Setting(era::setting(CatalogVersion(*first), StartMark(*mark)));
+        let era =
+            |(first, mark): &(u64, u64)| CatalogObject::Setting(era::setting(CatalogVersion(*first), StartMark(*mark)));
         let (from, to, changed) = (CatalogVersion(0), CatalogVersion(version), eras.iter().map(era).collect());
         Arc::new(CatalogView::default().apply(&CatalogDelta { from, to, changed, removed: Vec::new() }).unwrap())
     }

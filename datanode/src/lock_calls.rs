@@ -9,7 +9,7 @@ use tokio::time::Instant;
 
 use crate::bridge::Lane;
 use crate::locks::{Locked, Wanted};
-use crate::office::Seat;
+use crate::replica_roles::LocalChunk;
 use crate::request::LockCall;
 use crate::service::Inner;
 
@@ -21,15 +21,15 @@ const ROWS_WAIT: Duration = Duration::from_secs(10);
 
 impl Inner {
     pub(crate) async fn lock(&self, mut call: LockCall) -> Result<wire::LockResponse, Refusal> {
-        let seat = self.seat(call.version, call.chunk).await?;
+        let local = self.local_chunk(call.version, call.chunk).await?;
         let (chunk, transaction) = (call.chunk, call.transaction);
         if let Some(id) = call.portion {
-            (call.wanted, call.rows) = self.portions.locks((transaction, chunk.chunk, id))?;
+            (call.wanted, call.rows) = self.pending.locks((transaction, chunk.chunk, id))?;
         }
         let deadline = Instant::now() + call.wait;
         // The stages are awaited first: their transactions may need further locks to finish.
         let mut locked =
-            if call.wanted.all { self.wait_for_stages(&seat, transaction, deadline).await? } else { Locked::Yes };
+            if call.wanted.all { self.wait_for_stages(&local, transaction, deadline).await? } else { Locked::Yes };
         if locked == Locked::Yes {
             locked = self.locks.acquire(chunk.chunk, transaction, &call.wanted, call.has_locks, deadline).await?;
         }
@@ -46,19 +46,24 @@ impl Inner {
             let check = move |shard: Shard| async move {
                 shard.check_unchanged(chunk.chunk, chunk.epoch, transaction, snapshot, &rows)
             };
-            seat.shard.call(Lane::Write, check).await?;
+            local.shard.call(Lane::Write, check).await?;
         }
         let bound = move |shard: Shard| async move { shard.time_max(chunk.chunk, chunk.epoch) };
-        let time_max = if call.wants_time_max { Some(seat.shard.call(Lane::Write, bound).await?) } else { None };
+        let time_max = if call.wants_time_max { Some(local.shard.call(Lane::Write, bound).await?) } else { None };
         Ok(wire::LockResponse { is_locked: true, holders: Vec::new(), time_max })
     }
 
     /// Waits for the other transactions that have a stage in the chunk now. Inserts into a table without keys hold no
     /// locks, but a schema change must see their rows (R17).
-    async fn wait_for_stages(&self, seat: &Seat, own: TransactionId, deadline: Instant) -> Result<Locked, Refusal> {
+    async fn wait_for_stages(
+        &self,
+        local: &LocalChunk,
+        own: TransactionId,
+        deadline: Instant,
+    ) -> Result<Locked, Refusal> {
         let staged = || async {
-            let stages = seat.shard.call(Lane::Write, |shard: Shard| async move { Ok(shard.open_stages()) }).await?;
-            let others = stages.into_iter().filter(|stage| stage.chunk == seat.chunk.id && stage.transaction != own);
+            let stages = local.shard.call(Lane::Write, |shard: Shard| async move { Ok(shard.open_stages()) }).await?;
+            let others = stages.into_iter().filter(|stage| stage.chunk == local.chunk.id && stage.transaction != own);
             Ok::<Vec<_>, Refusal>(others.map(|stage| stage.transaction).collect())
         };
         let mut awaited = staged().await?;

@@ -27,9 +27,9 @@ use tracing::{info, warn};
 use crate::bridge::{Lane, ShardHandle, core_count, end_process, start_shard};
 use crate::identity::{Folder, Identity, IdentityError, REMEDY};
 use crate::lineage::{Failures, Lineage, check_chunks, check_leader};
-use crate::office::Office;
 use crate::orders::{Reporter, Sweeper};
 use crate::probe::{probe_io_uring, raise_open_files};
+use crate::replica_roles::ReplicaRoles;
 use crate::replication::{Replication, ReplicationOptions, ReplicationService};
 use crate::scan::shard_runtime;
 use crate::seen::{self, Seen};
@@ -158,7 +158,7 @@ impl DataNode {
     ) -> Result<Self, DataNodeError> {
         let DataNodeOptions { cluster, cluster_id, scan_bytes_max, directory, heartbeat, .. } = options;
         let Identity { node, incarnation, .. } = identity;
-        let office = Arc::new(Office::new(node, cluster.clone(), shards.clone()));
+        let roles = Arc::new(ReplicaRoles::new(node, cluster.clone(), shards.clone()));
         let runtimes = shards.iter().map(|_| shard_runtime(scan_bytes_max)).collect::<Result<_, _>>();
         let runtimes = runtimes.map_err(|error| DataNodeError::Shard(error.to_string()))?;
         let watchdog = Arc::new(Watchdog::new(shards.clone(), directory.clone(), options.hung_after));
@@ -166,12 +166,12 @@ impl DataNode {
             node,
             cluster_id,
             cluster.clone(),
-            Arc::clone(&office),
+            Arc::clone(&roles),
             Arc::clone(&watchdog),
             options.replication,
         );
         let healer = Arc::clone(&replication.healer);
-        let service = Service::new(node, incarnation, cluster.clone(), Arc::clone(&office), healer, runtimes);
+        let service = Service::new(node, incarnation, cluster.clone(), Arc::clone(&roles), healer, runtimes);
         let sweep = Arc::new(Notify::new());
         let report_sweep = Arc::clone(&sweep);
         let reporter = Reporter {
@@ -182,7 +182,7 @@ impl DataNode {
             heartbeat,
             directory,
             sweep: report_sweep,
-            office: Arc::clone(&office),
+            roles: Arc::clone(&roles),
             replication: Arc::clone(&replication),
             watchdog: Arc::clone(&watchdog),
             observed: watch::Sender::default(),
@@ -198,7 +198,7 @@ impl DataNode {
             keep(&failures, "repairs", Arc::clone(&replication).repair()),
             keep(&failures, "heartbeats", reporter.run()),
             keep(&failures, "end of transactions", service.clone().settle_for_ever()),
-            keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), office, sweep }.run()),
+            keep(&failures, "removal of chunks", Sweeper { node, cluster: cluster.clone(), roles, sweep }.run()),
             tokio::spawn(watch_catalog(cluster, node, incarnation, failures)),
         ];
         let local = Arc::new(service.clone());

@@ -23,8 +23,8 @@ use tracing::{debug, info, warn};
 
 use crate::bridge::{Lane, ShardHandle};
 use crate::lineage::{Failures, check_member, check_member_later};
-use crate::office::Office;
 use crate::readers::EarlierReaders;
+use crate::replica_roles::ReplicaRoles;
 use crate::replication::Replication;
 use crate::retire::retire_dropped;
 use crate::watchdog::Watchdog;
@@ -57,7 +57,7 @@ pub struct Reporter {
     pub directory: PathBuf,
     /// Notified when meta orders a chunk to be removed.
     pub sweep: Arc<Notify>,
-    pub office: Arc<Office>,
+    pub roles: Arc<ReplicaRoles>,
     pub replication: Arc<Replication>,
     pub watchdog: Arc<Watchdog>,
     pub observed: watch::Sender<Observed>,
@@ -87,7 +87,7 @@ impl Reporter {
 
     async fn observe(&self) -> Result<Observed, Refusal> {
         let (mut is_full, mut log_ends) = (false, self.suspected_logs());
-        for shard in self.office.shards() {
+        for shard in self.roles.shards() {
             let look = move |shard: Shard| async move {
                 for report in &mut log_ends {
                     if let Some((epoch, end)) = shard.log_end(ChunkId(report.chunk)) {
@@ -266,7 +266,7 @@ fn disk_figures(directory: &Path) -> io::Result<DiskFigures> {
 pub struct Sweeper {
     pub node: NodeId,
     pub cluster: Cluster,
-    pub office: Arc<Office>,
+    pub roles: Arc<ReplicaRoles>,
     pub sweep: Arc<Notify>,
 }
 
@@ -297,10 +297,10 @@ impl Sweeper {
     /// One sweep. Returns true when some work is left and must be retried.
     async fn sweep_once(&self, moved: &mut Moved) -> Result<bool, Refusal> {
         let view = self.cluster.catalog.current();
-        let mut is_rest = retire_dropped(self.node, &self.cluster, &self.office, &view).await?;
+        let mut is_rest = retire_dropped(self.node, &self.cluster, &self.roles, &view).await?;
         let view = self.cluster.catalog.current();
         let mut gone = Vec::new();
-        for shard in self.office.shards() {
+        for shard in self.roles.shards() {
             let chunks = shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.chunks()) }).await?;
             gone.extend(chunks.into_iter().filter(|chunk| !self.is_listed(&view, *chunk)).map(|chunk| (shard, chunk)));
         }
@@ -336,7 +336,7 @@ impl Sweeper {
     }
 
     fn may_be_read(&self, moved: &mut Moved, chunk: ChunkId) -> bool {
-        let (since, readers) = moved.entry(chunk).or_insert_with(|| (Instant::now(), self.office.readers.so_far()));
+        let (since, readers) = moved.entry(chunk).or_insert_with(|| (Instant::now(), self.roles.readers.so_far()));
         !readers.have_ended() && since.elapsed() < READERS_WAIT
     }
 
@@ -350,7 +350,7 @@ impl Sweeper {
             shard.remove_chunk(chunk).await.map(|()| true)
         };
         if shard.call(Lane::Write, remove).await? {
-            self.office.forget(chunk);
+            self.roles.forget(chunk);
             info!(task = "chunk removal", %chunk, "removed a chunk that the catalog lists no more");
         }
         Ok(())

@@ -17,8 +17,8 @@ use tracing::debug;
 
 use crate::bridge::{Answer, Lane, Place, ShardHandle};
 use crate::endable::endable;
-use crate::office::Seat;
 use crate::readers::Reading;
+use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, ScanCall};
 use crate::scan::{ChunkRead, RESULT_BATCHES_MAX, Ran, ScanWork, Undecided, begin_and_run, begin_reads, run_scan};
 use crate::service::{Heard, Inner, resolve_at};
@@ -31,18 +31,18 @@ const OUTCOMES_MAX: usize = 16;
 
 impl Inner {
     pub(crate) async fn scan(self: &Arc<Self>, call: ScanCall) -> Result<Results, Refusal> {
-        let (started, _reading) = (Instant::now(), self.office.readers.enter());
-        let seats = self.scan_seats(&call).await?;
-        self.office.check_snapshot(call.snapshot).await?;
-        // `scan_seats` has checked that all chunks lie on the shard that the request names.
-        let shard = seats[0].shard.clone();
+        let (started, _reading) = (Instant::now(), self.roles.readers.enter());
+        let locals = self.scanned_chunks(&call).await?;
+        self.roles.check_snapshot(call.snapshot).await?;
+        // `scanned_chunks` has checked that all chunks lie on the shard that the request names.
+        let shard = locals[0].shard.clone();
         let (sender, batches) = flume::bounded(RESULT_BATCHES_MAX);
         let (work, chunks) = (self.work(&call, Vec::new()), call.chunks.clone());
         let statement = Account::current();
         let run =
             move |shard: Shard, place: Place| endable(statement, begin_and_run(shard, place, work, chunks, sender));
         let answer = Some(shard.submit_scan(run).await?);
-        let (service, table) = (Arc::clone(self), Arc::clone(&seats[0].table));
+        let (service, table) = (Arc::clone(self), Arc::clone(&locals[0].table));
         Ok(Results { service, table, shard, call, batches, answer, rest: VecDeque::new(), started, _reading })
     }
 
@@ -52,22 +52,22 @@ impl Inner {
     }
 
     /// Takes office for the chunks of a scan. All must belong to one table and lie on the shard that the request names.
-    async fn scan_seats(&self, call: &ScanCall) -> Result<Vec<Seat>, Refusal> {
+    async fn scanned_chunks(&self, call: &ScanCall) -> Result<Vec<LocalChunk>, Refusal> {
         self.admit()?;
-        let view = self.office.view(call.version).await?;
-        let seats = try_join_all(call.chunks.iter().map(|chunk| self.office.seat(&view, *chunk))).await?;
-        for seat in &seats {
-            if seat.shard.shard() != call.shard {
+        let view = self.roles.view(call.version).await?;
+        let locals = try_join_all(call.chunks.iter().map(|chunk| self.roles.local_chunk(&view, *chunk))).await?;
+        for local in &locals {
+            if local.shard.shard() != call.shard {
                 return Err(Refusal::Protocol(format!(
                     "chunk {} lies on shard {}, not {}",
-                    seat.chunk.id,
-                    seat.shard.shard(),
+                    local.chunk.id,
+                    local.shard.shard(),
                     call.shard
                 )));
             }
-            check_table(seat, call)?;
+            check_table(local, call)?;
         }
-        Ok(seats)
+        Ok(locals)
     }
 
     /// Completes a read that was begun: asks for all outcomes that matter to it.
@@ -201,23 +201,23 @@ impl Results {
 }
 
 /// Checks that the fragment was planned for the table's current schema (R18).
-fn check_table(seat: &Seat, call: &ScanCall) -> Result<(), Refusal> {
+fn check_table(local: &LocalChunk, call: &ScanCall) -> Result<(), Refusal> {
     let Some(leaf) = leaf_of(&call.plan) else { return Err(Refusal::Protocol("no chunk scan".to_owned())) };
-    if leaf.table() != seat.table.id {
+    if leaf.table() != local.table.id {
         return Err(Refusal::Protocol(format!(
             "chunk {} belongs to table {}, the plan reads {}",
-            seat.chunk.id,
-            seat.table.id,
+            local.chunk.id,
+            local.table.id,
             leaf.table()
         )));
     }
-    let schema = &seat.table.schema;
+    let schema = &local.table.schema;
     if leaf.schema_version() != schema.version {
         return Err(Refusal::SchemaVersion { asked: leaf.schema_version(), current: schema.version });
     }
     let planned = leaf.table_schema().fields().iter().map(|field| field.data_type().clone());
     if planned.ne(schema.columns.iter().map(|column| column.sql_type.arrow())) {
-        return Err(Refusal::Protocol(format!("the plan has other columns than table {}", seat.table.id)));
+        return Err(Refusal::Protocol(format!("the plan has other columns than table {}", local.table.id)));
     }
     Ok(())
 }

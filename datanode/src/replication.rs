@@ -36,7 +36,7 @@ use self::links::Links;
 use self::peers::{Peers, Phase};
 use self::proposals::Proposals;
 use crate::bridge::Lane;
-use crate::office::Office;
+use crate::replica_roles::ReplicaRoles;
 use crate::watchdog::Watchdog;
 
 pub use self::healing::Healer;
@@ -67,11 +67,11 @@ impl Replication {
         node: NodeId,
         cluster_id: ClusterId,
         cluster: Cluster,
-        office: Arc<Office>,
+        roles: Arc<ReplicaRoles>,
         watchdog: Arc<Watchdog>,
         options: ReplicationOptions,
     ) -> Arc<Self> {
-        let peers = Arc::new(Peers::new(node, cluster_id, cluster, office));
+        let peers = Arc::new(Peers::new(node, cluster_id, cluster, roles));
         let healer = Arc::new(Healer::new(Arc::clone(&peers)));
         let copies = Arc::new(Copies::new(Arc::clone(&peers), Arc::clone(&healer), options.copy_rate));
         let links = Links::new(Arc::clone(&peers));
@@ -86,7 +86,7 @@ impl Replication {
     /// Does the work on which writes depend. It ends only after a failure.
     pub async fn serve_writes(self: Arc<Self>) {
         let mut shards = Vec::new();
-        for shard in self.peers.office.shards() {
+        for shard in self.peers.roles.shards() {
             let replication = Arc::clone(&self);
             shards.push(Box::pin(shard.call(Lane::Control, move |shard: Shard| replication.serve_shard(shard))));
         }
@@ -94,7 +94,7 @@ impl Replication {
             // The shards stop one by one, and the others still need new epochs.
             Some(_) = self.peers.until(Phase::Draining, futures::future::select_all(shards)) => {}
             () = self.proposals.send_for_ever(&self.peers) => {}
-            () = Arc::clone(&self.peers.office).follow_catalog() => {}
+            () = Arc::clone(&self.peers.roles).follow_catalog() => {}
         }
     }
 

@@ -13,7 +13,7 @@ use tokio::time::Instant;
 use tracing::debug;
 
 use crate::bridge::Lane;
-use crate::office::Office;
+use crate::replica_roles::ReplicaRoles;
 
 /// Longest wait for a participant or for the catalog. The next sweep repeats what failed.
 const TELL_WAIT: Duration = Duration::from_secs(5);
@@ -24,14 +24,14 @@ const AT_ONCE: usize = 64;
 pub async fn retire_dropped(
     node: NodeId,
     cluster: &Cluster,
-    office: &Office,
+    roles: &ReplicaRoles,
     view: &CatalogView,
 ) -> Result<bool, Refusal> {
     let dropped: Vec<ChunkId> =
         view.all_dropping().filter(|chunk| chunk.primary == node).map(|chunk| chunk.id).collect();
     let count = dropped.len();
     let retired = stream::iter(dropped).map(|chunk| async move {
-        let retired = retire(cluster, office, chunk).await;
+        let retired = retire(cluster, roles, chunk).await;
         if let Err(error) = &retired {
             debug!(%chunk, %error, "a dropped chunk still has decisions to tell");
         }
@@ -46,9 +46,9 @@ pub async fn retire_dropped(
     Ok(is_rest)
 }
 
-async fn retire(cluster: &Cluster, office: &Office, chunk: ChunkId) -> Result<(), Refusal> {
-    office.take_dropped(chunk).await?;
-    for shard in office.shards() {
+async fn retire(cluster: &Cluster, roles: &ReplicaRoles, chunk: ChunkId) -> Result<(), Refusal> {
+    roles.take_dropped(chunk).await?;
+    for shard in roles.shards() {
         let retire = move |shard: Shard| async move { shard.retire_chunk(chunk).await };
         let Some(verdicts) = shard.call(Lane::Write, retire).await? else { continue };
         for verdict in verdicts {

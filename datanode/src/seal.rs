@@ -19,7 +19,7 @@ use tracing::{info, warn};
 
 use crate::bridge::Lane;
 use crate::gates::Gates;
-use crate::office::Seat;
+use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
 
 /// Longest wait for the end of transactions that have rows in the chunk.
@@ -31,8 +31,8 @@ const CHANGE_WAIT: Duration = Duration::from_secs(10);
 const REOPEN_WAIT: Duration = Duration::from_secs(5);
 
 /// Seals the chunk in its epoch if it is empty. This future must run to its end, even if the caller is gone.
-pub async fn seal(gates: Arc<Gates>, cluster: Cluster, seat: Seat) -> Result<SealState, Refusal> {
-    let chunk = ChunkRef { chunk: seat.chunk.id, epoch: seat.chunk.epoch };
+pub async fn seal(gates: Arc<Gates>, cluster: Cluster, local: LocalChunk) -> Result<SealState, Refusal> {
+    let chunk = ChunkRef { chunk: local.chunk.id, epoch: local.chunk.epoch };
     let gate = gates.gate(chunk.chunk);
     let closed = {
         let mut gate = gate.write().await;
@@ -41,7 +41,7 @@ pub async fn seal(gates: Arc<Gates>, cluster: Cluster, seat: Seat) -> Result<Sea
     if let Err(current) = closed {
         return Err(Refusal::StaleEpoch { chunk: chunk.chunk, asked: chunk.epoch, current });
     }
-    let looked = look_until_decided(&cluster, &seat, chunk).await;
+    let looked = look_until_decided(&cluster, &local, chunk).await;
     let seals = matches!(looked, Ok(SealState::Sealed));
     gate.write().await.leave(chunk.epoch, seals);
     if seals {
@@ -51,12 +51,12 @@ pub async fn seal(gates: Arc<Gates>, cluster: Cluster, seat: Seat) -> Result<Sea
     looked
 }
 
-async fn look_until_decided(cluster: &Cluster, seat: &Seat, chunk: ChunkRef) -> Result<SealState, Refusal> {
+async fn look_until_decided(cluster: &Cluster, local: &LocalChunk, chunk: ChunkRef) -> Result<SealState, Refusal> {
     let deadline = Instant::now() + UNDECIDED_WAIT;
     loop {
         // The timestamp is asked for while no writer is inside, so every commit lies at or below it (R4).
         let (snapshot, _) = cluster.meta.timestamp(deadline + UNDECIDED_WAIT).await?;
-        let looked = seat.shard.call(Lane::Write, move |shard: Shard| look(shard, chunk, snapshot)).await?;
+        let looked = local.shard.call(Lane::Write, move |shard: Shard| look(shard, chunk, snapshot)).await?;
         if looked != SealState::Undecided || Instant::now() + LOOK_PAUSE >= deadline {
             return Ok(looked);
         }

@@ -20,15 +20,15 @@ use tracing::debug;
 use crate::bridge::{Lane, ShardHandle};
 use crate::floor;
 use crate::locks::{Locks, lost_locks};
-use crate::office::{Office, Seat};
-use crate::portions::Portions;
+use crate::maintenance::{Rewrite, sizes_on};
+use crate::pending_rows::PendingRowsStore;
 use crate::renewals::Renewals;
+use crate::replica_roles::{LocalChunk, ReplicaRoles};
 use crate::replication::Healer;
 use crate::request::{
     ChunkRef, ChunkSizesCall, DecideCall, MaintainCall, OutcomeCall, ResolveCall, SealCall, UndoCall, WriteCall,
 };
 use crate::seal::seal;
-use crate::upkeep::{Rewrite, sizes_on};
 
 /// Bytes of rows that are queued for or being written to one shard's WAL. This is four of the longest messages.
 const WRITE_BYTES_MAX: usize = 256 << 20;
@@ -49,7 +49,7 @@ pub(crate) struct Inner {
     pub(crate) node: NodeId,
     incarnation: Incarnation,
     pub(crate) cluster: Cluster,
-    pub(crate) office: Arc<Office>,
+    pub(crate) roles: Arc<ReplicaRoles>,
     /// DataFusion runtime of each shard.
     pub(crate) runtimes: Vec<Arc<RuntimeEnv>>,
     /// Room for writes of each shard, in units of [`WRITE_BYTES_UNIT`].
@@ -61,7 +61,7 @@ pub(crate) struct Inner {
     /// Renewals by gateways, and transactions that their holder does not know.
     pub(crate) renewals: Renewals,
     pub(crate) locks: Arc<Locks>,
-    pub(crate) portions: Portions,
+    pub(crate) pending: PendingRowsStore,
     pub(crate) healer: Arc<Healer>,
 }
 
@@ -71,28 +71,28 @@ impl Service {
         node: NodeId,
         incarnation: Incarnation,
         cluster: Cluster,
-        office: Arc<Office>,
+        roles: Arc<ReplicaRoles>,
         healer: Arc<Healer>,
         runtimes: Vec<Arc<RuntimeEnv>>,
     ) -> Self {
         let room = || Semaphore::new(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
-        let write_bytes = office.shards().iter().map(|_| room()).collect();
-        let rewrites = office.shards().iter().map(|_| Semaphore::new(1)).collect();
+        let write_bytes = roles.shards().iter().map(|_| room()).collect();
+        let rewrites = roles.shards().iter().map(|_| Semaphore::new(1)).collect();
         let draining = AtomicBool::new(false);
-        let (renewals, locks) = (Renewals::default(), Arc::clone(&office.locks));
-        let portions = Portions::new(incarnation, office.shards().len());
+        let (renewals, locks) = (Renewals::default(), Arc::clone(&roles.locks));
+        let pending = PendingRowsStore::new(incarnation, roles.shards().len());
         Self(Arc::new(Inner {
             node,
             incarnation,
             cluster,
-            office,
+            roles,
             runtimes,
             write_bytes,
             rewrites,
             draining,
             renewals,
             locks,
-            portions,
+            pending,
             healer,
         }))
     }
@@ -111,10 +111,10 @@ impl Inner {
     pub(crate) async fn write(&self, call: WriteCall) -> Result<wire::WriteResponse, Refusal> {
         let (mut write, mut floor) = (call.write, call.floor);
         let chunk = ChunkRef { chunk: write.chunk, epoch: write.epoch };
-        let seat = self.seat(call.version, chunk).await?;
-        self.office.check_snapshot(write.snapshot.max(floor.unwrap_or_default())).await?;
+        let local = self.local_chunk(call.version, chunk).await?;
+        self.roles.check_snapshot(write.snapshot.max(floor.unwrap_or_default())).await?;
         let portion = call.portion.map(|id| (write.transaction, write.chunk, id));
-        let has_lost_rows = portion.is_some_and(|portion| !self.portions.fill(portion, &mut write));
+        let has_lost_rows = portion.is_some_and(|portion| !self.pending.fill(portion, &mut write));
         let (transaction, is_stage) = (write.transaction, write.mode != WriteMode::OnePhase);
         if call.has_locks && is_stage {
             // R13: a search for silent gateways may have listed the stages before this one.
@@ -124,13 +124,13 @@ impl Inner {
         // Without its locks a write is a duplicate or is refused. Two duplicates would wait for each other's stages.
         let came_without_locks = lacks_locks();
         if write.deleted.is_some() && !came_without_locks {
-            floor = floor::after_wait(&self.office, floor, self.wait_for_rows(&write)).await?;
-            self.log_outcomes(&seat.shard, &write).await?;
+            floor = floor::after_wait(&self.roles, floor, self.wait_for_rows(&write)).await?;
+            self.log_outcomes(&local.shard, &write).await?;
         }
-        let _room = self.write_room(&seat, write.rows.len()).await?;
+        let _room = self.write_room(&local, write.rows.len()).await?;
         // R17: the pass moves to the shard with the rows. It is returned only when they are durable, even if the
         // caller is gone.
-        let pass = self.office.gates.enter(chunk).await?;
+        let pass = self.roles.gates.enter(chunk).await?;
         let has_lost_locks = came_without_locks || lacks_locks();
         let append = move |shard: Shard| async move {
             let _pass = pass;
@@ -141,8 +141,8 @@ impl Inner {
             floor::raise(&shard, &write, floor).await?;
             shard.write(write).await
         };
-        let written = seat.shard.call(Lane::Write, append).await?;
-        self.portions.remove(portion);
+        let written = local.shard.call(Lane::Write, append).await?;
+        self.pending.remove(portion);
         // R21: a stage protects the locks only from now on.
         if is_stage && !has_lost_locks && lacks_locks() {
             return Err(lost_locks());
@@ -155,13 +155,13 @@ impl Inner {
     }
 
     pub(crate) async fn decide(&self, call: DecideCall) -> Result<wire::DecideResponse, Refusal> {
-        let seat = match self.seat(call.version, call.holder).await {
+        let local = match self.local_chunk(call.version, call.holder).await {
             Err(Refusal::Dropping(chunk)) => {
                 return Ok(wire::DecideResponse { commit: commit_of(self.abandon(chunk, call.transaction).await?) });
             }
-            seat => seat?,
+            local => local?,
         };
-        self.office.check_snapshot(call.max_read).await?;
+        self.roles.check_snapshot(call.max_read).await?;
         let decide = Decide {
             chunk: call.holder.chunk,
             epoch: call.holder.epoch,
@@ -171,40 +171,40 @@ impl Inner {
             participants: call.participants,
             pieces: call.pieces,
         };
-        let decision = seat.shard.call(Lane::Write, |shard: Shard| async move { shard.decide(decide).await }).await?;
+        let decision = local.shard.call(Lane::Write, |shard: Shard| async move { shard.decide(decide).await }).await?;
         self.locks.end_stage(call.holder.chunk, call.transaction);
         Ok(wire::DecideResponse { commit: commit_of(decision) })
     }
 
     pub(crate) async fn resolve(&self, call: ResolveCall) -> Result<(), Refusal> {
-        let seat = self.seat(call.version, call.chunk).await?;
-        resolve_at(&seat.shard, call.chunk, call.transaction, call.commit).await?;
+        let local = self.local_chunk(call.version, call.chunk).await?;
+        resolve_at(&local.shard, call.chunk, call.transaction, call.commit).await?;
         self.locks.end_stage(call.chunk.chunk, call.transaction);
         Ok(())
     }
 
     pub(crate) async fn undo(&self, call: UndoCall) -> Result<(), Refusal> {
-        let seat = self.seat(call.version, call.chunk).await?;
+        let local = self.local_chunk(call.version, call.chunk).await?;
         let UndoCall { chunk: ChunkRef { chunk, epoch }, transaction, from, pieces, .. } = call;
         let undo = Undo { chunk, epoch, transaction, from, pieces };
-        seat.shard.call(Lane::Write, move |shard: Shard| async move { shard.undo(undo).await }).await
+        local.shard.call(Lane::Write, move |shard: Shard| async move { shard.undo(undo).await }).await
     }
 
     pub(crate) async fn seal(&self, call: SealCall) -> Result<wire::SealResponse, Refusal> {
-        let seat = self.seat(call.version, call.chunk).await?;
-        let sealing = tokio::spawn(seal(Arc::clone(&self.office.gates), self.cluster.clone(), seat));
+        let local = self.local_chunk(call.version, call.chunk).await?;
+        let sealing = tokio::spawn(seal(Arc::clone(&self.roles.gates), self.cluster.clone(), local));
         let sealed = sealing.await.map_err(|error| Refusal::Unavailable(format!("the seal was given up: {error}")))?;
         Ok(wire::SealResponse { state: sealed?.into() })
     }
 
     pub(crate) async fn outcome(&self, call: OutcomeCall) -> Result<Outcome, Refusal> {
-        let seat = match self.seat(call.version, call.holder).await {
+        let local = match self.local_chunk(call.version, call.holder).await {
             Err(Refusal::Dropping(chunk)) => {
                 return Ok(outcome_of_decision(self.abandon(chunk, call.transaction).await?));
             }
-            seat => seat?,
+            local => local?,
         };
-        self.office.check_snapshot(call.snapshot).await?;
+        self.roles.check_snapshot(call.snapshot).await?;
         let question = Question {
             chunk: call.holder.chunk,
             epoch: call.holder.epoch,
@@ -212,7 +212,7 @@ impl Inner {
             snapshot: call.snapshot,
         };
         let outcome =
-            seat.shard.call(Lane::Write, move |shard: Shard| async move { shard.outcome(question).await }).await?;
+            local.shard.call(Lane::Write, move |shard: Shard| async move { shard.outcome(question).await }).await?;
         if outcome == Outcome::Unknown {
             self.renewals.note_unknown(call.holder.chunk, call.transaction, Instant::now());
         }
@@ -221,27 +221,27 @@ impl Inner {
 
     /// Rewrites a chunk, in the lane for long requests.
     pub(crate) async fn maintain(&self, call: MaintainCall) -> Result<wire::MaintainResponse, Refusal> {
-        let seat = self.seat(call.version, call.chunk).await?;
-        let rewrite = Rewrite::try_new(call.maintenance, call.chunk, &seat.table)?;
-        let turn = self.rewrites[usize::from(seat.shard.shard().0)].acquire().await;
+        let local = self.local_chunk(call.version, call.chunk).await?;
+        let rewrite = Rewrite::try_new(call.maintenance, call.chunk, &local.table)?;
+        let turn = self.rewrites[usize::from(local.shard.shard().0)].acquire().await;
         let _turn = turn.map_err(|_| Refusal::Unavailable(format!("node {} is stopping", self.node)))?;
         self.admit()?;
-        let maintained = seat.shard.call(Lane::Scan, |shard: Shard| rewrite.run(shard)).await?;
+        let maintained = local.shard.call(Lane::Scan, |shard: Shard| rewrite.run(shard)).await?;
         Ok(wire::MaintainResponse { changed: maintained.changed, was_compressed: maintained.was_compressed })
     }
 
     pub(crate) async fn chunk_sizes(&self, call: ChunkSizesCall) -> Result<wire::ChunkSizesResponse, Refusal> {
         self.admit()?;
-        let view = self.office.view(call.version).await?;
-        let seats = try_join_all(call.chunks.iter().map(|chunk| self.office.locate(&view, *chunk))).await?;
+        let view = self.roles.view(call.version).await?;
+        let locals = try_join_all(call.chunks.iter().map(|chunk| self.roles.locate(&view, *chunk))).await?;
         let mut by_shard: BTreeMap<ShardId, (ShardHandle<Shard>, Vec<ChunkId>)> = BTreeMap::new();
-        for seat in seats {
+        for local in locals {
             // A new primary counts its last rows only when it has taken office.
-            if seat.chunk.is_replicated() {
-                self.office.take(&seat).await?;
+            if local.chunk.is_replicated() {
+                self.roles.take(&local).await?;
             }
-            let shard = seat.shard.shard();
-            by_shard.entry(shard).or_insert_with(|| (seat.shard, Vec::new())).1.push(seat.chunk.id);
+            let shard = local.shard.shard();
+            by_shard.entry(shard).or_insert_with(|| (local.shard, Vec::new())).1.push(local.chunk.id);
         }
         let asked = by_shard.into_values().map(|(shard, chunks)| async move {
             shard.call(Lane::Write, move |shard: Shard| async move { Ok(sizes_on(&shard, &chunks)) }).await
@@ -251,10 +251,10 @@ impl Inner {
         Ok(wire::ChunkSizesResponse { chunks: in_order.collect() })
     }
 
-    pub(crate) async fn seat(&self, version: CatalogVersion, chunk: ChunkRef) -> Result<Seat, Refusal> {
+    pub(crate) async fn local_chunk(&self, version: CatalogVersion, chunk: ChunkRef) -> Result<LocalChunk, Refusal> {
         self.admit()?;
-        let view = self.office.view(version).await?;
-        self.office.seat(&view, chunk).await
+        let view = self.roles.view(version).await?;
+        self.roles.local_chunk(&view, chunk).await
     }
 
     pub(crate) fn admit(&self) -> Result<(), Refusal> {
@@ -264,12 +264,12 @@ impl Inner {
         Ok(())
     }
 
-    async fn write_room(&self, seat: &Seat, bytes: usize) -> Result<SemaphorePermit<'_>, Refusal> {
-        let room = &self.write_bytes[usize::from(seat.shard.shard().0)];
+    async fn write_room(&self, local: &LocalChunk, bytes: usize) -> Result<SemaphorePermit<'_>, Refusal> {
+        let room = &self.write_bytes[usize::from(local.shard.shard().0)];
         let units = bytes.div_ceil(WRITE_BYTES_UNIT).min(WRITE_BYTES_MAX / WRITE_BYTES_UNIT);
         match tokio::time::timeout(WRITE_ROOM_WAIT, room.acquire_many(units as u32)).await {
             Ok(Ok(permit)) => Ok(permit),
-            _ => Err(Refusal::Overloaded(format!("shard {} has too many rows to write", seat.shard.shard()))),
+            _ => Err(Refusal::Overloaded(format!("shard {} has too many rows to write", local.shard.shard()))),
         }
     }
 
@@ -332,7 +332,7 @@ impl Inner {
     }
 
     pub(crate) async fn status(&self) -> wire::DataNodeStatusResponse {
-        let asked = self.office.shards().iter().map(|handle| async move {
+        let asked = self.roles.shards().iter().map(|handle| async move {
             let status = handle.call(Lane::Control, |shard: Shard| async move { Ok(shard.status()) });
             let status = tokio::time::timeout(STATUS_WAIT, status).await.ok()?.ok()?;
             Some(wire_status(handle, &status))

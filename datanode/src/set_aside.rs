@@ -27,7 +27,7 @@ impl Inner {
         let known = view.chunk(chunk).ok_or(Refusal::Dropping(chunk))?;
         let table = view.table(known.table).ok_or(Refusal::Dropping(chunk))?;
         let shard = view.shard_on(known, self.node).ok_or(Refusal::Dropping(chunk))?;
-        let shard = &self.office.shards()[usize::from(shard.0)];
+        let shard = &self.roles.shards()[usize::from(shard.0)];
         let read = move |shard: Shard| async move { shard.staged_rows(chunk, transaction).await };
         let batches = shard.call(Lane::Scan, read).await?;
         let rows: usize = batches.iter().map(RecordBatch::num_rows).sum();

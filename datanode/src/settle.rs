@@ -79,7 +79,7 @@ impl Inner {
     }
 
     async fn open_stages(&self) -> Vec<OpenStage> {
-        let asked = self.office.shards().iter().map(|shard| async move {
+        let asked = self.roles.shards().iter().map(|shard| async move {
             shard.call(Lane::Control, |shard: Shard| async move { Ok(shard.open_stages()) }).await
         });
         // A shard that is stopping is left out: the next start settles its stages.
@@ -146,8 +146,8 @@ impl Inner {
 
     /// Ends a transaction at a holder whose table was dropped. An undecided transaction is aborted.
     pub(crate) async fn abandon(&self, holder: ChunkId, transaction: TransactionId) -> Result<Decision, Refusal> {
-        self.office.take_dropped(holder).await?;
-        for shard in self.office.shards() {
+        self.roles.take_dropped(holder).await?;
+        for shard in self.roles.shards() {
             let abandon = move |shard: Shard| async move { shard.abandon(holder, transaction).await };
             if let Some(decision) = shard.call(Lane::Write, abandon).await? {
                 return Ok(decision);
@@ -181,7 +181,7 @@ impl Inner {
     /// How a transaction ended, as far as any chunk of this node knows.
     pub(crate) async fn recall_here(&self, transaction: TransactionId) -> Result<Option<Decision>, Refusal> {
         let mut known = None;
-        for shard in self.office.shards() {
+        for shard in self.roles.shards() {
             let recall = move |shard: Shard| async move { Ok(shard.recall(transaction)) };
             known = known.or(shard.call(Lane::Write, recall).await?);
         }

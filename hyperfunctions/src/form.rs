@@ -14,8 +14,8 @@ use datafusion::logical_expr::{
 use meridian_proto::SqlType;
 
 use crate::failures::no_such_function;
-use crate::made::{check_spread, column_of};
 use crate::properties::Properties;
+use crate::string_budget::{check_spread, column_of};
 
 /// A type of arguments or results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]

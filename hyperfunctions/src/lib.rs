@@ -5,7 +5,7 @@
 //! Modules in order; each uses only those above it.
 
 pub mod failures;
-pub mod made;
+pub mod string_budget;
 pub mod properties;
 mod form;
 

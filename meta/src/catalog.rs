@@ -35,7 +35,8 @@ use std::sync::Arc;
 pub use history::History;
 use imbl::{OrdMap, OrdSet};
 use meridian_proto::catalog::{
-    CatalogDelta, Cell, Chunk, ChunkState, Node, NodeRole, Noun, NounKey, PlacementGroup, Setting, Table,
+    CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Node, NodeRole, PlacementGroup, Setting,
+    Table,
 };
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::job::{FIRST_JOB, Job};
@@ -89,7 +90,7 @@ pub struct Catalog {
     oracle_upto: Ts,
     proposals: Proposals,
     /// Keys of objects that were created, changed or removed since the last [`Catalog::take_changed`].
-    changed: BTreeSet<NounKey>,
+    changed: BTreeSet<CatalogObjectKey>,
 }
 
 /// The last id given out, for each kind of object. No id is given twice.
@@ -317,48 +318,63 @@ impl Catalog {
 
     /// The newest state of an object; `None` if it was removed.
     #[must_use]
-    pub fn noun(&self, key: &NounKey) -> Option<Noun> {
+    pub fn catalog_object(&self, key: &CatalogObjectKey) -> Option<CatalogObject> {
         Some(match key {
-            NounKey::Table(id) => Noun::Table(Table::clone(self.tables.get(id)?)),
-            NounKey::Group(id) => Noun::Group(PlacementGroup::clone(self.groups.get(id)?)),
-            NounKey::Chunk(id) => Noun::Chunk(Chunk::clone(self.any_chunk(*id)?)),
-            NounKey::Node(id) => Noun::Node(Node::clone(self.nodes.get(id)?)),
-            NounKey::Setting(name) => {
-                Noun::Setting(Setting { name: name.clone(), value: self.settings.get(name)?.clone() })
+            CatalogObjectKey::Table(id) => CatalogObject::Table(Table::clone(self.tables.get(id)?)),
+            CatalogObjectKey::Group(id) => CatalogObject::Group(PlacementGroup::clone(self.groups.get(id)?)),
+            CatalogObjectKey::Chunk(id) => CatalogObject::Chunk(Chunk::clone(self.any_chunk(*id)?)),
+            CatalogObjectKey::Node(id) => CatalogObject::Node(Node::clone(self.nodes.get(id)?)),
+            CatalogObjectKey::Setting(name) => {
+                CatalogObject::Setting(Setting { name: name.clone(), value: self.settings.get(name)?.clone() })
             }
-            NounKey::Object(oid) => Noun::Object(Object::clone(self.objects.get(oid)?)),
-            NounKey::Role(id) => Noun::Role(Role::clone(self.roles.get(id)?)),
-            NounKey::Access(object) => Noun::Access(Access::clone(self.access.get(object)?)),
-            NounKey::Workspace(oid) => Noun::Workspace(Workspace::clone(self.workspaces.get(oid)?)),
-            NounKey::Comment(object, column) => Noun::Comment(Comment::clone(self.comments.get(&(*object, *column))?)),
-            NounKey::Job(id) => Noun::Job(Job::clone(self.jobs.get(id)?)),
+            CatalogObjectKey::Object(oid) => CatalogObject::Object(Object::clone(self.objects.get(oid)?)),
+            CatalogObjectKey::Role(id) => CatalogObject::Role(Role::clone(self.roles.get(id)?)),
+            CatalogObjectKey::Access(object) => CatalogObject::Access(Access::clone(self.access.get(object)?)),
+            CatalogObjectKey::Workspace(oid) => CatalogObject::Workspace(Workspace::clone(self.workspaces.get(oid)?)),
+            CatalogObjectKey::Comment(object, column) => {
+                CatalogObject::Comment(Comment::clone(self.comments.get(&(*object, *column))?))
+            }
+            CatalogObjectKey::Job(id) => CatalogObject::Job(Job::clone(self.jobs.get(id)?)),
         })
     }
 
     /// The whole catalog as a change from nothing.
     #[must_use]
     pub fn whole(&self) -> CatalogDelta {
-        CatalogDelta { from: CatalogVersion(0), to: self.version, changed: self.nouns().collect(), removed: Vec::new() }
+        CatalogDelta {
+            from: CatalogVersion(0),
+            to: self.version,
+            changed: self.catalog_objects().collect(),
+            removed: Vec::new(),
+        }
     }
 
     /// All objects, copied one by one.
-    pub fn nouns(&self) -> impl Iterator<Item = Noun> + Send + '_ {
+    pub fn catalog_objects(&self) -> impl Iterator<Item = CatalogObject> + Send + '_ {
         let settings = self.settings.iter();
-        (self.groups.values().map(|group| Noun::Group(PlacementGroup::clone(group))))
-            .chain(self.nodes.values().map(|node| Noun::Node(Node::clone(node))))
-            .chain(self.tables.values().map(|table| Noun::Table(Table::clone(table))))
-            .chain(self.chunks.values().chain(self.dropping.values()).map(|chunk| Noun::Chunk(Chunk::clone(chunk))))
-            .chain(settings.map(|(name, value)| Noun::Setting(Setting { name: name.clone(), value: value.clone() })))
-            .chain(self.objects.values().map(|object| Noun::Object(Object::clone(object))))
-            .chain(self.roles.values().map(|role| Noun::Role(Role::clone(role))))
-            .chain(self.access.values().map(|access| Noun::Access(Access::clone(access))))
-            .chain(self.workspaces.values().map(|workspace| Noun::Workspace(Workspace::clone(workspace))))
-            .chain(self.comments.values().map(|comment| Noun::Comment(Comment::clone(comment))))
-            .chain(self.jobs.values().map(|job| Noun::Job(Job::clone(job))))
+        (self.groups.values().map(|group| CatalogObject::Group(PlacementGroup::clone(group))))
+            .chain(self.nodes.values().map(|node| CatalogObject::Node(Node::clone(node))))
+            .chain(self.tables.values().map(|table| CatalogObject::Table(Table::clone(table))))
+            .chain(
+                self.chunks
+                    .values()
+                    .chain(self.dropping.values())
+                    .map(|chunk| CatalogObject::Chunk(Chunk::clone(chunk))),
+            )
+            .chain(
+                settings
+                    .map(|(name, value)| CatalogObject::Setting(Setting { name: name.clone(), value: value.clone() })),
+            )
+            .chain(self.objects.values().map(|object| CatalogObject::Object(Object::clone(object))))
+            .chain(self.roles.values().map(|role| CatalogObject::Role(Role::clone(role))))
+            .chain(self.access.values().map(|access| CatalogObject::Access(Access::clone(access))))
+            .chain(self.workspaces.values().map(|workspace| CatalogObject::Workspace(Workspace::clone(workspace))))
+            .chain(self.comments.values().map(|comment| CatalogObject::Comment(Comment::clone(comment))))
+            .chain(self.jobs.values().map(|job| CatalogObject::Job(Job::clone(job))))
     }
 
     /// Keys of the objects that were created, changed or removed since the last call.
-    pub fn take_changed(&mut self) -> Vec<NounKey> {
+    pub fn take_changed(&mut self) -> Vec<CatalogObjectKey> {
         std::mem::take(&mut self.changed).into_iter().collect()
     }
 
@@ -375,18 +391,18 @@ impl Catalog {
     }
 
     fn put_table(&mut self, table: Table) {
-        self.changed.insert(NounKey::Table(table.id));
+        self.changed.insert(CatalogObjectKey::Table(table.id));
         self.names.insert((table.namespace.clone(), table.name.clone()), table.id);
         self.tables.insert(table.id, Arc::new(table));
     }
 
     fn put_group(&mut self, group: PlacementGroup) {
-        self.changed.insert(NounKey::Group(group.id));
+        self.changed.insert(CatalogObjectKey::Group(group.id));
         self.groups.insert(group.id, Arc::new(group));
     }
 
     fn put_chunk(&mut self, chunk: Chunk) {
-        self.changed.insert(NounKey::Chunk(chunk.id));
+        self.changed.insert(CatalogObjectKey::Chunk(chunk.id));
         let (id, chunk) = (chunk.id, Arc::new(chunk));
         let before = match chunk.state {
             ChunkState::Active => self.chunks.insert(id, Arc::clone(&chunk)),
@@ -405,7 +421,7 @@ impl Catalog {
     }
 
     fn put_node(&mut self, node: Node) {
-        self.changed.insert(NounKey::Node(node.id));
+        self.changed.insert(CatalogObjectKey::Node(node.id));
         self.nodes.insert(node.id, Arc::new(node));
     }
 }

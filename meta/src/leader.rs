@@ -1,9 +1,9 @@
 //! The leader's background work. It judges by heartbeats which nodes are alive, and brings access nodes into the group
-//! and out of it. When another member should lead instead, it stops sending, so that the others elect one ([`office`]).
+//! and out of it. When another member should lead instead, it stops sending, so that the others elect one ([`step_down`]).
 //! It also repairs and balances the copies of chunks ([`steering`]), and starts due jobs ([`jobs`]).
 
 mod jobs;
-mod office;
+mod step_down;
 mod steering;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,7 +18,7 @@ use tokio::time::{Instant, MissedTickBehavior};
 use tracing::{info, warn};
 
 use crate::catalog::Proposal;
-use crate::raft::{Failure, Group, Membership, Reign};
+use crate::raft::{Failure, Group, Leadership, Membership};
 
 /// Default pause between a node's heartbeats to the leader.
 pub const HEARTBEAT: Duration = Duration::from_millis(500);
@@ -35,9 +35,9 @@ const CAUGHT_UP_ENTRIES: u64 = 64;
 /// Free disk space above which another member is preferred to a leader with a full disk.
 const HANDOVER_BYTES_MIN: u64 = 64 << 20;
 
-/// The last sign of life of a node's process.
+/// The last heartbeat of a node's process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Sign {
+pub struct Heartbeat {
     pub at: Instant,
     /// Whether this was a heartbeat. Otherwise it is only the time from which the leader has waited for one.
     pub was_heard: bool,
@@ -47,23 +47,23 @@ pub struct Sign {
     pub disk_used_bytes: u64,
 }
 
-/// The last signs of life of all nodes, as reported to this leader.
+/// The last heartbeats of all nodes, as reported to this leader.
 #[derive(Debug, Default)]
 pub struct Observed {
-    signs: Mutex<BTreeMap<NodeId, Sign>>,
+    heartbeats: Mutex<BTreeMap<NodeId, Heartbeat>>,
     reports: Mutex<BTreeMap<NodeId, wire::NodeReport>>,
     /// When each data node last answered a call to its address.
     answers: Mutex<BTreeMap<NodeId, Instant>>,
 }
 
 impl Observed {
-    pub fn note(&self, node: NodeId, sign: Sign) {
-        self.signs().insert(node, sign);
+    pub fn note(&self, node: NodeId, heartbeat: Heartbeat) {
+        self.heartbeats().insert(node, heartbeat);
     }
 
     #[must_use]
-    pub fn sign(&self, node: NodeId) -> Option<Sign> {
-        self.signs().get(&node).filter(|sign| sign.was_heard).copied()
+    pub fn heartbeat(&self, node: NodeId) -> Option<Heartbeat> {
+        self.heartbeats().get(&node).filter(|heartbeat| heartbeat.was_heard).copied()
     }
 
     /// The last heartbeat of each node, for what it says about chunks.
@@ -84,11 +84,11 @@ impl Observed {
 
     fn clear(&self) {
         self.reports().clear();
-        self.signs().clear();
+        self.heartbeats().clear();
     }
 
-    fn signs(&self) -> MutexGuard<'_, BTreeMap<NodeId, Sign>> {
-        self.signs.lock().unwrap_or_else(PoisonError::into_inner)
+    fn heartbeats(&self) -> MutexGuard<'_, BTreeMap<NodeId, Heartbeat>> {
+        self.heartbeats.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -98,11 +98,11 @@ fn judge(
     now: Instant,
     dead_after: Duration,
     nodes: &[Node],
-    signs: &mut BTreeMap<NodeId, Sign>,
+    heartbeats: &mut BTreeMap<NodeId, Heartbeat>,
 ) -> Vec<(NodeId, NodeState)> {
     let mut changes = Vec::new();
     for node in nodes.iter().filter(|node| node.incarnation > Incarnation(0)) {
-        let waiting = Sign {
+        let waiting = Heartbeat {
             at: now,
             was_heard: false,
             incarnation: node.incarnation,
@@ -110,15 +110,15 @@ fn judge(
             disk_free_bytes: 0,
             disk_used_bytes: 0,
         };
-        let sign = signs.entry(node.id).or_insert(waiting);
+        let heartbeat = heartbeats.entry(node.id).or_insert(waiting);
         // A heartbeat of an earlier process does not count for the current one.
-        if sign.incarnation < node.incarnation {
-            *sign = waiting;
+        if heartbeat.incarnation < node.incarnation {
+            *heartbeat = waiting;
         }
-        let is_silent = now.duration_since(sign.at) > dead_after;
+        let is_silent = now.duration_since(heartbeat.at) > dead_after;
         match node.state {
             NodeState::Live if is_silent => changes.push((node.id, NodeState::Dead)),
-            NodeState::Dead if !is_silent && sign.was_heard && sign.incarnation == node.incarnation => {
+            NodeState::Dead if !is_silent && heartbeat.was_heard && heartbeat.incarnation == node.incarnation => {
                 changes.push((node.id, NodeState::Live));
             }
             _ => {}
@@ -175,7 +175,7 @@ pub async fn run(
 ) {
     // All run concurrently. A proposal without an answer must not keep the leader from noticing that it has lost its
     // quorum.
-    let holding = office::hold(&group, || is_unfit(&group, &observed, dead_after));
+    let holding = step_down::hold(&group, || is_unfit(&group, &observed, dead_after));
     tokio::join!(
         holding,
         jobs::run(&group, &observed, dead_after),
@@ -188,7 +188,7 @@ pub async fn run(
 async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after: Duration) {
     let mut ticks = tokio::time::interval(TICK.min(dead_after / 4));
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let mut reign: Option<Reign> = None;
+    let mut leadership: Option<Leadership> = None;
     let (mut listening_since, mut ticked_at) = (Instant::now(), Instant::now());
     loop {
         ticks.tick().await;
@@ -198,18 +198,19 @@ async fn tend(group: &Group, observed: &Observed, voters_max: usize, dead_after:
         if is_absent || pause > dead_after * 3 / 4 {
             listening_since = Instant::now();
         }
-        let now_reign = group.reign();
-        if now_reign != reign {
-            reign = now_reign;
+        let now_leadership = group.leadership();
+        if now_leadership != leadership {
+            leadership = now_leadership;
             observed.clear();
         }
-        if reign.is_none() || is_absent {
+        if leadership.is_none() || is_absent {
             continue;
         }
         let nodes: Vec<Node> = group.read(|state| state.catalog.nodes().map(|node| Node::clone(node)).collect());
-        let mut changes = judge(Instant::now(), dead_after, &nodes, &mut observed.signs());
+        let mut changes = judge(Instant::now(), dead_after, &nodes, &mut observed.heartbeats());
         changes.retain(|(_, state)| *state != NodeState::Dead || listening_since.elapsed() > dead_after);
-        let is_late = |id: &NodeId| observed.sign(*id).is_none_or(|sign| sign.at.elapsed() > dead_after / 2);
+        let is_late =
+            |id: &NodeId| observed.heartbeat(*id).is_none_or(|heartbeat| heartbeat.at.elapsed() > dead_after / 2);
         let doubtful = nodes.iter().map(|node| node.id).filter(is_late).collect();
         record(group, changes, doubtful).await;
         let access: Vec<Node> = nodes.into_iter().filter(|node| node.role == NodeRole::Access).collect();
@@ -236,17 +237,17 @@ async fn record(group: &Group, changes: Vec<(NodeId, NodeState)>, doubtful: Vec<
 
 /// Whether this leader's disk is full while another voter has space and nearly all entries.
 fn is_unfit(group: &Group, observed: &Observed, dead_after: Duration) -> bool {
-    if group.reign().is_none() || !group.is_short_of_space() {
+    if group.leadership().is_none() || !group.is_short_of_space() {
         return false;
     }
     let now = Instant::now();
     let (membership, last_index) = (group.membership(), group.last_index());
-    let can_lead = |sign: &Sign| {
-        let is_heard = sign.was_heard && now.duration_since(sign.at) <= dead_after;
-        is_heard && sign.disk_free_bytes >= HANDOVER_BYTES_MIN
+    let can_lead = |heartbeat: &Heartbeat| {
+        let is_heard = heartbeat.was_heard && now.duration_since(heartbeat.at) <= dead_after;
+        is_heard && heartbeat.disk_free_bytes >= HANDOVER_BYTES_MIN
     };
-    let signs = observed.signs();
-    others_caught_up(&membership, group.node(), last_index).any(|node| signs.get(&node).is_some_and(can_lead))
+    let heartbeats = observed.heartbeats();
+    others_caught_up(&membership, group.node(), last_index).any(|node| heartbeats.get(&node).is_some_and(can_lead))
 }
 
 /// Voters other than `own` that lack at most [`CAUGHT_UP_ENTRIES`] entries.
@@ -366,32 +367,32 @@ mod tests {
     #[test]
     fn silence_makes_dead_and_a_heartbeat_of_the_same_process_alive_again() {
         let start = Instant::now();
-        let mut signs = BTreeMap::new();
+        let mut heartbeats = BTreeMap::new();
         let mut nodes = live(&[5]);
-        let judge = |now, nodes: &[Node], signs: &mut BTreeMap<_, _>| judge(now, DEAD_AFTER, nodes, signs);
-        assert_eq!(judge(start, &nodes, &mut signs), []);
-        assert_eq!(judge(start + DEAD_AFTER, &nodes, &mut signs), []);
+        let judge = |now, nodes: &[Node], heartbeats: &mut BTreeMap<_, _>| judge(now, DEAD_AFTER, nodes, heartbeats);
+        assert_eq!(judge(start, &nodes, &mut heartbeats), []);
+        assert_eq!(judge(start + DEAD_AFTER, &nodes, &mut heartbeats), []);
         let late = start + DEAD_AFTER + TICK;
-        assert_eq!(judge(late, &nodes, &mut signs), [(NodeId(5), NodeState::Dead)]);
+        assert_eq!(judge(late, &nodes, &mut heartbeats), [(NodeId(5), NodeState::Dead)]);
         nodes[0].state = NodeState::Dead;
-        assert_eq!(judge(late, &nodes, &mut signs), []);
-        let mut heard = Sign { at: late, was_heard: true, incarnation: Incarnation(0), ..signs[&NodeId(5)] };
-        signs.insert(NodeId(5), heard);
-        assert_eq!(judge(late, &nodes, &mut signs), [], "an earlier process was heard");
+        assert_eq!(judge(late, &nodes, &mut heartbeats), []);
+        let mut heard = Heartbeat { at: late, was_heard: true, incarnation: Incarnation(0), ..heartbeats[&NodeId(5)] };
+        heartbeats.insert(NodeId(5), heard);
+        assert_eq!(judge(late, &nodes, &mut heartbeats), [], "an earlier process was heard");
         heard.incarnation = Incarnation(1);
-        signs.insert(NodeId(5), heard);
-        assert_eq!(judge(late, &nodes, &mut signs), [(NodeId(5), NodeState::Live)]);
+        heartbeats.insert(NodeId(5), heard);
+        assert_eq!(judge(late, &nodes, &mut heartbeats), [(NodeId(5), NodeState::Live)]);
     }
 
     #[test]
     fn how_long_a_node_may_be_silent_is_said_from_outside() {
         let start = Instant::now();
         for dead_after in [Duration::from_millis(200), Duration::from_secs(60)] {
-            let mut signs = BTreeMap::new();
-            assert_eq!(judge(start, dead_after, &live(&[5]), &mut signs), []);
-            assert_eq!(judge(start + dead_after, dead_after, &live(&[5]), &mut signs), []);
+            let mut heartbeats = BTreeMap::new();
+            assert_eq!(judge(start, dead_after, &live(&[5]), &mut heartbeats), []);
+            assert_eq!(judge(start + dead_after, dead_after, &live(&[5]), &mut heartbeats), []);
             let late = start + dead_after + Duration::from_millis(1);
-            assert_eq!(judge(late, dead_after, &live(&[5]), &mut signs), [(NodeId(5), NodeState::Dead)]);
+            assert_eq!(judge(late, dead_after, &live(&[5]), &mut heartbeats), [(NodeId(5), NodeState::Dead)]);
         }
     }
 

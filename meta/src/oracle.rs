@@ -16,7 +16,7 @@ use tokio::task::JoinHandle;
 use tracing::{debug, warn};
 
 use crate::catalog::Proposal;
-use crate::raft::{Failure, Group, Reign};
+use crate::raft::{Failure, Group, Leadership};
 
 /// Timestamps in one window. At a million statements a second this is one entry per second.
 pub const WINDOW: u64 = 1_000_000;
@@ -36,26 +36,26 @@ pub struct Oracle {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct Window {
     /// The term of leadership that reserved this window. A later term of the same node reserves its own.
-    reign: Reign,
+    leadership: Leadership,
     next: u64,
     upto: u64,
 }
 
 impl Oracle {
-    /// Adds a window that an applied entry of `reign` reserved: the timestamps after `before`, up to `upto`.
-    pub fn extend(&mut self, reign: Reign, before: Ts, upto: Ts) {
+    /// Adds a window that an applied entry of `leadership` reserved: the timestamps after `before`, up to `upto`.
+    pub fn extend(&mut self, leadership: Leadership, before: Ts, upto: Ts) {
         assert!(before < upto, "a window has timestamps");
         match &mut self.window {
-            Some(window) if window.reign > reign => {}
-            Some(window) if window.reign == reign && window.upto == before.0 => window.upto = upto.0,
-            Some(window) if window.reign == reign && window.upto > before.0 => {}
-            _ => self.window = Some(Window { reign, next: before.0 + 1, upto: upto.0 }),
+            Some(window) if window.leadership > leadership => {}
+            Some(window) if window.leadership == leadership && window.upto == before.0 => window.upto = upto.0,
+            Some(window) if window.leadership == leadership && window.upto > before.0 => {}
+            _ => self.window = Some(Window { leadership, next: before.0 + 1, upto: upto.0 }),
         }
     }
 
-    /// The first of `count` successive timestamps; `None` if the window of `reign` has too few left.
-    pub fn allocate(&mut self, reign: Reign, count: u64) -> Option<Ts> {
-        let window = self.window.as_mut().filter(|window| window.reign == reign)?;
+    /// The first of `count` successive timestamps; `None` if the window of `leadership` has too few left.
+    pub fn allocate(&mut self, leadership: Leadership, count: u64) -> Option<Ts> {
+        let window = self.window.as_mut().filter(|window| window.leadership == leadership)?;
         let first = window.next;
         let next = first.checked_add(count).filter(|next| *next <= window.upto + 1)?;
         window.next = next;
@@ -64,8 +64,8 @@ impl Oracle {
 
     /// Whether the leader should already reserve the next window.
     #[must_use]
-    pub fn wants_more(&self, reign: Reign) -> bool {
-        let window = self.window.filter(|window| window.reign == reign);
+    pub fn wants_more(&self, leadership: Leadership) -> bool {
+        let window = self.window.filter(|window| window.leadership == leadership);
         window.is_none_or(|window| window.upto.saturating_sub(window.next) < WINDOW / 2)
     }
 }
@@ -125,9 +125,9 @@ impl Runner {
                     self.serve(&mut batch).await;
                 }
                 () = self.group.reign_changed(known) => {
-                    known = self.group.reign();
+                    known = self.group.leadership();
                     // A new leader reserves its window before the first statement asks.
-                    known.into_iter().for_each(|reign| self.extend_ahead(reign));
+                    known.into_iter().for_each(|leadership| self.extend_ahead(leadership));
                 }
             }
         }
@@ -146,20 +146,20 @@ impl Runner {
     async fn round(&self, count: u64) -> Result<Stamp, Failure> {
         let mut failure = Failure::Unavailable("the leader has changed".to_owned());
         for _ in 0..ATTEMPTS {
-            let Some(reign) = self.group.reign() else {
+            let Some(leadership) = self.group.leadership() else {
                 return Err(Failure::NotLeader(self.group.leader_address()));
             };
             // R1: first the timestamp, then the commit index and the confirmation.
-            let timestamp = self.allocate(reign, count).await?;
+            let timestamp = self.allocate(leadership, count).await?;
             match self.group.confirm().await {
-                Ok(confirmed) if confirmed.reign == reign => {
+                Ok(confirmed) if confirmed.leadership == leadership => {
                     self.group.wait_applied(confirmed.index).await?;
                     let version = self.group.read(|state| state.catalog.version());
                     return Ok(Stamp { timestamp, version });
                 }
                 // This member lost its leadership and won it again in between. The timestamp is from the window of the
                 // old term.
-                Ok(confirmed) => debug!(?reign, now = ?confirmed.reign, "another reign was confirmed"),
+                Ok(confirmed) => debug!(?leadership, now = ?confirmed.leadership, "another leadership was confirmed"),
                 Err(Failure::Unavailable(reason)) => failure = Failure::Unavailable(reason),
                 Err(failure) => return Err(failure),
             }
@@ -167,34 +167,34 @@ impl Runner {
         Err(failure)
     }
 
-    async fn allocate(&self, reign: Reign, count: u64) -> Result<Ts, Failure> {
+    async fn allocate(&self, leadership: Leadership, count: u64) -> Result<Ts, Failure> {
         loop {
             let (first, wants_more) = {
                 let mut oracle = self.oracle.lock().unwrap_or_else(PoisonError::into_inner);
-                (oracle.allocate(reign, count), oracle.wants_more(reign))
+                (oracle.allocate(leadership, count), oracle.wants_more(leadership))
             };
             match first {
                 Some(first) => {
                     if wants_more {
-                        self.extend_ahead(reign);
+                        self.extend_ahead(leadership);
                     }
                     return Ok(first);
                 }
-                None if self.group.reign() == Some(reign) => self.extend().await?,
+                None if self.group.leadership() == Some(leadership) => self.extend().await?,
                 None => return Err(Failure::NotLeader(self.group.leader_address())),
             }
         }
     }
 
     /// Reserves the next window in the background, unless that is already in flight.
-    fn extend_ahead(&self, reign: Reign) {
+    fn extend_ahead(&self, leadership: Leadership) {
         if self.extending.swap(true, Ordering::AcqRel) {
             return;
         }
         let runner = self.clone();
         tokio::spawn(async move {
             if let Err(failure) = runner.extend().await {
-                warn!(?reign, ?failure, "no further window of timestamps");
+                warn!(?leadership, ?failure, "no further window of timestamps");
             }
             runner.extending.store(false, Ordering::Release);
         });
@@ -206,10 +206,10 @@ impl Runner {
             Proposal { producer: ProducerId(0), sequence: Sequence(0), command: Command::ExtendOracle { upto } };
         let proposed = tokio::time::timeout(EXTEND_TIMEOUT, self.group.propose(&proposal)).await;
         let late = |_| Failure::Unavailable("no quorum takes the next window of timestamps".to_owned());
-        let (answer, reign) = proposed.map_err(late)??;
+        let (answer, leadership) = proposed.map_err(late)??;
         // The command was refused because another window was applied in the meantime. The caller tries again.
         if answer.outcome.is_ok() {
-            self.oracle.lock().unwrap_or_else(PoisonError::into_inner).extend(reign, answer.oracle_before, upto);
+            self.oracle.lock().unwrap_or_else(PoisonError::into_inner).extend(leadership, answer.oracle_before, upto);
         }
         Ok(())
     }
@@ -223,42 +223,42 @@ mod tests {
 
     use super::*;
 
-    fn reign(term: u64, leader: u64) -> Reign {
-        Reign { term, leader: NodeId(leader) }
+    fn leadership(term: u64, leader: u64) -> Leadership {
+        Leadership { term, leader: NodeId(leader) }
     }
 
     #[test]
     fn timestamps_go_up_within_the_window_and_end_with_it() {
         let mut oracle = Oracle::default();
-        assert_eq!(oracle.allocate(reign(1, 1), 1), None);
-        oracle.extend(reign(1, 1), Ts(0), Ts(3));
-        assert_eq!(oracle.allocate(reign(1, 1), 2), Some(Ts(1)));
-        assert_eq!(oracle.allocate(reign(1, 1), 2), None);
-        assert_eq!(oracle.allocate(reign(1, 1), 1), Some(Ts(3)));
-        oracle.extend(reign(1, 1), Ts(3), Ts(5));
-        assert_eq!(oracle.allocate(reign(1, 1), 2), Some(Ts(4)));
+        assert_eq!(oracle.allocate(leadership(1, 1), 1), None);
+        oracle.extend(leadership(1, 1), Ts(0), Ts(3));
+        assert_eq!(oracle.allocate(leadership(1, 1), 2), Some(Ts(1)));
+        assert_eq!(oracle.allocate(leadership(1, 1), 2), None);
+        assert_eq!(oracle.allocate(leadership(1, 1), 1), Some(Ts(3)));
+        oracle.extend(leadership(1, 1), Ts(3), Ts(5));
+        assert_eq!(oracle.allocate(leadership(1, 1), 2), Some(Ts(4)));
     }
 
     #[test]
     fn a_window_serves_only_the_reign_that_has_it() {
         let mut oracle = Oracle::default();
-        oracle.extend(reign(1, 1), Ts(0), Ts(10));
-        assert_eq!(oracle.allocate(reign(3, 1), 1), None);
-        oracle.extend(reign(3, 1), Ts(20), Ts(30));
-        assert_eq!(oracle.allocate(reign(3, 1), 1), Some(Ts(21)));
+        oracle.extend(leadership(1, 1), Ts(0), Ts(10));
+        assert_eq!(oracle.allocate(leadership(3, 1), 1), None);
+        oracle.extend(leadership(3, 1), Ts(20), Ts(30));
+        assert_eq!(oracle.allocate(leadership(3, 1), 1), Some(Ts(21)));
         // A late answer for the old term of leadership has no effect.
-        oracle.extend(reign(1, 1), Ts(30), Ts(40));
-        assert_eq!(oracle.allocate(reign(3, 1), 1), Some(Ts(22)));
+        oracle.extend(leadership(1, 1), Ts(30), Ts(40));
+        assert_eq!(oracle.allocate(leadership(3, 1), 1), Some(Ts(22)));
     }
 
     #[test]
     fn more_is_wanted_when_half_is_used() {
         let mut oracle = Oracle::default();
-        assert!(oracle.wants_more(reign(1, 1)));
-        oracle.extend(reign(1, 1), Ts(0), Ts(WINDOW));
-        assert!(!oracle.wants_more(reign(1, 1)));
-        oracle.allocate(reign(1, 1), WINDOW / 2 + 1);
-        assert!(oracle.wants_more(reign(1, 1)));
+        assert!(oracle.wants_more(leadership(1, 1)));
+        oracle.extend(leadership(1, 1), Ts(0), Ts(WINDOW));
+        assert!(!oracle.wants_more(leadership(1, 1)));
+        oracle.allocate(leadership(1, 1), WINDOW / 2 + 1);
+        assert!(oracle.wants_more(leadership(1, 1)));
     }
 
     /// Leaders change at random. Each one extends the window from the applied state, which is the same for all.
@@ -267,11 +267,11 @@ mod tests {
         for seed in 0..300 {
             let mut random = ChaCha8Rng::seed_from_u64(seed);
             let mut oracles = vec![Oracle::default(); 3];
-            let (mut upto, mut last, mut now) = (0, 0, reign(1, 0));
+            let (mut upto, mut last, mut now) = (0, 0, leadership(1, 0));
             for _ in 0..200 {
                 let leader = now.leader.0 as usize;
                 match random.random_range(0..10) {
-                    0 => now = reign(now.term + random.random_range(0..2), random.random_range(0..3)).max(now),
+                    0 => now = leadership(now.term + random.random_range(0..2), random.random_range(0..3)).max(now),
                     1..3 => {
                         let before = upto;
                         upto += random.random_range(1..5);

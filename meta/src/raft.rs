@@ -99,7 +99,7 @@ pub struct GroupOptions {
 
 /// One term of leadership: a term with the member that a quorum made its leader. Later terms are greater.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Reign {
+pub struct Leadership {
     pub term: u64,
     pub leader: NodeId,
 }
@@ -117,7 +117,7 @@ pub enum Failure {
 /// The term of leadership that a quorum confirmed, and the entry that a linearizable read must wait for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Confirmed {
-    pub reign: Reign,
+    pub leadership: Leadership,
     pub index: u64,
 }
 
@@ -154,7 +154,7 @@ struct Inner {
     /// Whether this member believes that it leads, while another one may have been elected.
     is_doubted: AtomicBool,
     /// The term in which this member leads, and when that was first noticed.
-    in_office: Mutex<Option<(Reign, Instant)>>,
+    in_office: Mutex<Option<(Leadership, Instant)>>,
 }
 
 impl Group {
@@ -217,7 +217,7 @@ impl Group {
         let known = metrics.wait_for(|metrics| metrics.membership_config.membership().nodes().next().is_some());
         let _ = tokio::time::timeout(FIRST_METRICS, known).await;
         let alone = self.membership().voters == BTreeSet::from([self.node().0]);
-        if alone && self.reign().is_none() {
+        if alone && self.leadership().is_none() {
             // Triggering an election fails only if the member is stopping. Callers that wait for it get an error of
             // their own.
             let _ = self.0.raft.trigger().elect().await;
@@ -264,8 +264,8 @@ impl Group {
 
     /// Proposes an entry and waits until it is applied here. Also returns the term of leadership in which it was
     /// proposed.
-    pub async fn propose(&self, proposal: &Proposal) -> Result<(Answer, Reign), Failure> {
-        if self.reign().is_none() || self.is_resting() {
+    pub async fn propose(&self, proposal: &Proposal) -> Result<(Answer, Leadership), Failure> {
+        if self.leadership().is_none() || self.is_resting() {
             return Err(self.not_leader());
         }
         let request = wire::ProposeRequest {
@@ -277,8 +277,8 @@ impl Group {
         bytes.extend(LeaderMark { mark: self.0.start.mark.0 }.encode_to_vec());
         match self.0.raft.client_write(CommandBytes(bytes)).await {
             Ok(response) => {
-                let reign = reign_of(&response.log_id);
-                let answer = response.data.answer.map(|answer| (answer, reign));
+                let leadership = reign_of(&response.log_id);
+                let answer = response.data.answer.map(|answer| (answer, leadership));
                 answer.ok_or_else(|| Failure::Unavailable("an entry without answer".to_owned()))
             }
             // This also covers an entry that the next leader's log has overwritten here. Another member may still have
@@ -298,7 +298,7 @@ impl Group {
         }
         match self.0.raft.get_read_log_id().await {
             // A leader reads at least at its own first entry, so this entry's term is its own.
-            Ok((Some(read), _)) => Ok(Confirmed { reign: reign_of(&read), index: read.index }),
+            Ok((Some(read), _)) => Ok(Confirmed { leadership: reign_of(&read), index: read.index }),
             Ok((None, _)) => Err(Failure::Unavailable("the leader has just taken office".to_owned())),
             Err(RaftError::APIError(CheckIsLeaderError::ForwardToLeader(_))) => Err(self.not_leader()),
             Err(error) => Err(Failure::Unavailable(error.to_string())),
@@ -334,7 +334,7 @@ impl Group {
     /// clocks, so it only tells nodes where to turn (R6).
     #[must_use]
     pub fn is_undoubted_leader(&self) -> bool {
-        self.reign().is_some() && !self.0.is_doubted.load(Ordering::Acquire)
+        self.leadership().is_some() && !self.0.is_doubted.load(Ordering::Acquire)
     }
 
     pub fn set_doubted(&self, is_doubted: bool) {
@@ -349,17 +349,17 @@ impl Group {
 
     /// The term in which this member leads, if it believes that it does.
     #[must_use]
-    pub fn reign(&self) -> Option<Reign> {
+    pub fn leadership(&self) -> Option<Leadership> {
         let metrics = self.0.raft.metrics();
         let metrics = metrics.borrow();
         let leads = metrics.state == ServerState::Leader && metrics.vote.committed;
-        leads.then(|| Reign { term: metrics.vote.leader_id.term, leader: self.node() })
+        leads.then(|| Leadership { term: metrics.vote.leader_id.term, leader: self.node() })
     }
 
     /// Waits until this member's own leadership differs from `known`.
-    pub async fn reign_changed(&self, known: Option<Reign>) {
+    pub async fn reign_changed(&self, known: Option<Leadership>) {
         let mut metrics = self.0.raft.metrics();
-        while self.reign() == known {
+        while self.leadership() == known {
             if metrics.changed().await.is_err() {
                 std::future::pending::<()>().await;
             }
@@ -453,9 +453,9 @@ impl Group {
 
     fn led_for(&self) -> Option<Duration> {
         let mut in_office = self.0.in_office.lock().unwrap_or_else(PoisonError::into_inner);
-        let reign = self.reign();
-        if in_office.map(|(known, _)| known) != reign {
-            *in_office = reign.map(|reign| (reign, Instant::now()));
+        let leadership = self.leadership();
+        if in_office.map(|(known, _)| known) != leadership {
+            *in_office = leadership.map(|leadership| (leadership, Instant::now()));
         }
         in_office.map(|(_, since)| since.elapsed())
     }
@@ -608,8 +608,8 @@ async fn resign(store: &LogStore, node: NodeId) -> Result<(), MetaError> {
     }
 }
 
-fn reign_of(id: &openraft::LogId<u64>) -> Reign {
-    Reign { term: id.leader_id.term, leader: NodeId(id.leader_id.node_id) }
+fn reign_of(id: &openraft::LogId<u64>) -> Leadership {
+    Leadership { term: id.leader_id.term, leader: NodeId(id.leader_id.node_id) }
 }
 
 fn to_raft_id(id: EntryId) -> openraft::LogId<u64> {

@@ -32,7 +32,7 @@ use tokio_stream::{Stream, StreamExt};
 use tonic::{Request, Response, Status, Streaming};
 
 use crate::catalog::Proposal;
-use crate::leader::{Observed, Sign};
+use crate::leader::{Heartbeat, Observed};
 use crate::log::COMMAND_BYTES_MAX;
 use crate::oracle::Timestamps;
 use crate::raft::{Failure, Group};
@@ -266,8 +266,9 @@ impl Running {
     async fn wait_for_data_node(&self) {
         let lives = |node: &Arc<Node>| node.role == NodeRole::Data && node.state == NodeState::Live;
         let mut progress = self.group.progress();
-        let one_lives = progress
-            .wait_for(|_| self.group.reign().is_none() || self.group.read(|state| state.catalog.nodes().any(lives)));
+        let one_lives = progress.wait_for(|_| {
+            self.group.leadership().is_none() || self.group.read(|state| state.catalog.nodes().any(lives))
+        });
         // After a timeout the catalog refuses the command with a reason.
         let _ = tokio::time::timeout(DATA_NODE_WAIT, one_lives).await;
     }
@@ -275,7 +276,7 @@ impl Running {
     /// Checks the disk before a command is proposed. A full disk accepts only commands that keep the cluster running or
     /// free space.
     fn check_space(&self, command: &Command) -> Result<(), Refusal> {
-        if !takes_space(command) || self.group.reign().is_none() {
+        if !takes_space(command) || self.group.leadership().is_none() {
             return Ok(());
         }
         // An entry larger than the reserve would make the whole group wait for space.
@@ -416,13 +417,13 @@ impl Running {
     /// Waits until the leader's background task has removed the node from the group and from the catalog.
     async fn wait_gone(&self, node: NodeId) -> Result<Option<String>, Refusal> {
         let mut progress = self.group.progress();
-        let reign = self.group.reign();
+        let leadership = self.group.leadership();
         let gone = async {
             while self.group.read(|state| state.catalog.node(node).is_some()) {
                 tokio::select! {
                     changed = progress.changed() => if changed.is_err() { break },
                     // The node to be removed was the leader itself.
-                    () = self.group.reign_changed(reign) => return Some(self.group.leader_address()),
+                    () = self.group.reign_changed(leadership) => return Some(self.group.leader_address()),
                 }
             }
             None
@@ -462,7 +463,7 @@ impl Running {
                 return;
             }
             if is_reached.load(Ordering::Relaxed) {
-                self.observed.note(NodeId(report.node), sign_of(&report));
+                self.observed.note(NodeId(report.node), heartbeat_of(&report));
             }
             self.compare_time_zone_rules(&report);
             self.observed.reports().insert(NodeId(report.node), report);
@@ -560,12 +561,12 @@ impl Running {
         self.group.read(|state| {
             let catalog = &state.catalog;
             let status = |node: &Arc<meridian_proto::catalog::Node>| {
-                let sign = self.observed.sign(node.id);
+                let heartbeat = self.observed.heartbeat(node.id);
                 wire::NodeStatus {
                     node: Some(meridian_proto::catalog::Node::clone(node).into()),
-                    heartbeat_age_ms: sign.map(|sign| sign.at.elapsed().as_millis() as u64),
-                    disk_free_bytes: sign.map_or(0, |sign| sign.disk_free_bytes),
-                    disk_used_bytes: sign.map_or(0, |sign| sign.disk_used_bytes),
+                    heartbeat_age_ms: heartbeat.map(|heartbeat| heartbeat.at.elapsed().as_millis() as u64),
+                    disk_free_bytes: heartbeat.map_or(0, |heartbeat| heartbeat.disk_free_bytes),
+                    disk_used_bytes: heartbeat.map_or(0, |heartbeat| heartbeat.disk_used_bytes),
                     chunks: catalog.copy_count(node) as u64,
                 }
             };
@@ -622,8 +623,8 @@ fn takes_space(command: &Command) -> bool {
     }
 }
 
-fn sign_of(report: &wire::NodeReport) -> Sign {
-    Sign {
+fn heartbeat_of(report: &wire::NodeReport) -> Heartbeat {
+    Heartbeat {
         at: Instant::now(),
         was_heard: true,
         incarnation: Incarnation(report.incarnation),

@@ -237,7 +237,7 @@ fn create_table(name: &str) -> Command {
 }
 
 fn has_table(view: &wire::CatalogDelta, name: &str) -> bool {
-    view.changed.iter().any(|noun| matches!(&noun.noun, Some(wire::noun::Noun::Table(table)) if table.name == name))
+    view.changed.iter().any(|catalog_object| matches!(&catalog_object.catalog_object, Some(wire::catalog_object::CatalogObject::Table(table)) if table.name == name))
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -733,7 +733,10 @@ async fn a_cluster_begins_with_its_replication_factor() {
     assert_eq!(lab.nodes[0].status().await.nodes.len(), 1);
     let name = "timescaledb.hypertable_replication_factor_default";
     let setting = wire::Setting { name: name.to_owned(), value: "2".to_owned() };
-    let setting = Some(wire::noun::Noun::Setting(setting));
-    assert!(lab.view(0).await.changed.iter().any(|noun| noun.noun == setting), "it is stored");
+    let setting = Some(wire::catalog_object::CatalogObject::Setting(setting));
+    assert!(
+        lab.view(0).await.changed.iter().any(|catalog_object| catalog_object.catalog_object == setting),
+        "it is stored"
+    );
     lab.stop_all().await;
 }

@@ -13,7 +13,7 @@ use datafusion::execution::runtime_env::{RuntimeEnv, RuntimeEnvBuilder};
 use datafusion::execution::{SessionState, TaskContext};
 use meridian_client::cluster::{Cluster, Transaction, Transactions};
 use meridian_fragment::OperatorPool;
-use meridian_hyperfunctions::made::set_bytes_max;
+use meridian_hyperfunctions::string_budget::set_bytes_max;
 use meridian_proto::NodeId;
 use meridian_proto::sqlstate::INSUFFICIENT_RESOURCES;
 use tokio::sync::Semaphore;
@@ -81,7 +81,7 @@ pub struct GatewayContext {
 
 /// The budget for texts that functions create, beside `memory_bytes` for statements.
 #[must_use]
-pub fn made_bytes_max(memory_bytes: usize) -> usize {
+pub fn string_bytes_max(memory_bytes: usize) -> usize {
     (memory_bytes / 4).min(MADE_BYTES_MAX)
 }
 
@@ -105,7 +105,7 @@ impl GatewayContext {
                     .with_max_temp_directory_size(resources.temporary_bytes_max),
             )
             .build_arc()?;
-        set_bytes_max(made_bytes_max(memory_bytes));
+        set_bytes_max(string_bytes_max(memory_bytes));
         // Fails if another gateway of the process has set the same before.
         let _ = set_join_set_tracer(&InheritedAccounts);
         let base = base_state(Arc::clone(&runtime), Arc::new(Planner));

@@ -1,7 +1,7 @@
 //! Caches plans between statements. A dashboard repeats the same queries with other times and hosts. A gateway caches
-//! their plans with holes ([`Template`]), and fills those for each statement.
+//! their generic plans ([`Template`]), and binds those for each statement.
 //!
-//! A plan is found by the shape of the text, by the constants that are not holes, and by the session's settings that
+//! A plan is found by the shape of the text, by the constants that are not plan parameters, and by the session's settings that
 //! affect planning. It is valid as long as the tables that it reads are unchanged in the statement's own catalog view.
 //! A failure within the cache is not an error: the statement is then planned without it.
 
@@ -23,13 +23,13 @@ use meridian_proto::SqlType;
 pub(crate) use self::template::{Asked, Shape, Tables, Template};
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::OutputColumn;
-use crate::sql::cut::Cut;
+use crate::sql::cut::Fingerprint;
 use crate::sql::environment::Environment;
 use crate::sql::holes::Number;
 
 /// Maximum number of cached shapes.
 const SHAPES_MAX: usize = 500;
-/// Maximum number of plans for one shape. They differ by settings, or by constants that are not holes.
+/// Maximum number of plans for one shape. They differ by settings, or by constants that are not plan parameters.
 const TEMPLATES_PER_SHAPE_MAX: usize = 20;
 /// Maximum size of all plans and their keys. [`Template::size_bytes`] estimates the size of a plan.
 const BYTES_MAX: usize = 64 << 20;
@@ -61,7 +61,7 @@ struct State {
 /// A shape that has occurred more than once.
 #[derive(Default)]
 struct Known {
-    /// Holes of the shape; `None` if it was never planned with holes.
+    /// Plan parameters of the shape; `None` if it was never planned with plan parameters.
     shape: Option<Arc<Shape>>,
     templates: HashMap<Box<[u8]>, Kept>,
     /// Descriptions of prepared statements. They are evicted with the shape.
@@ -111,8 +111,8 @@ pub struct PlanCacheFigures {
 
 impl PlanCache {
     /// Whether there are plans of this shape. If so, the text need not be parsed.
-    pub(crate) fn has_plans_of(&self, cut: &Cut) -> bool {
-        self.read().shapes.get(cut.shape()).is_some_and(|known| !known.templates.is_empty())
+    pub(crate) fn has_plans_of(&self, fingerprint: &Fingerprint) -> bool {
+        self.read().shapes.get(fingerprint.shape()).is_some_and(|known| !known.templates.is_empty())
     }
 
     pub(crate) fn find(&self, asked: &Asked) -> Lookup {
@@ -126,9 +126,9 @@ impl PlanCache {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
         let key = {
             let state = self.read();
-            let Some(known) = state.shapes.get(asked.cut.shape()) else {
+            let Some(known) = state.shapes.get(asked.fingerprint.shape()) else {
                 drop(state);
-                return self.see(asked.cut.shape().as_bytes(), &[]);
+                return self.see(asked.fingerprint.shape().as_bytes(), &[]);
             };
             known.used.store(now, Ordering::Relaxed);
             if known.failures >= FAILURES_MAX {
@@ -146,7 +146,7 @@ impl PlanCache {
             }
             key
         };
-        self.see(asked.cut.shape().as_bytes(), &key)
+        self.see(asked.fingerprint.shape().as_bytes(), &key)
     }
 
     /// Remembers a statement's first occurrence. From the second one on, its plan is worth caching.
@@ -159,7 +159,7 @@ impl PlanCache {
     pub(crate) fn keep(&self, asked: &Asked, shape: Shape, template: &Arc<Template>) {
         let Some(key) = key_of_values(&shape, asked) else { return };
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        self.write().change(asked.cut.shape(), now, |known| {
+        self.write().change(asked.fingerprint.shape(), now, |known| {
             if known.shape.as_deref() != Some(&shape) {
                 *known = Known { shape: Some(Arc::new(shape)), ..Known::default() };
             }
@@ -175,14 +175,14 @@ impl PlanCache {
     /// The cached description of a prepared statement with these declared types of parameters.
     pub(crate) fn find_description(
         &self,
-        cut: &Cut,
+        fingerprint: &Fingerprint,
         declared: &[Option<SqlType>],
         environment: &Environment,
         catalog: &StatementCatalog,
     ) -> Option<Arc<Description>> {
         let state = self.read();
-        let known = state.shapes.get(cut.shape())?;
-        let key = key_of_types(known.shape.as_ref()?, cut, declared, environment, catalog)?;
+        let known = state.shapes.get(fingerprint.shape())?;
+        let key = key_of_types(known.shape.as_ref()?, fingerprint, declared, environment, catalog)?;
         let found = known.descriptions.get(key.as_slice())?;
         found.tables.hold(catalog).then(|| Arc::clone(found))
     }
@@ -190,7 +190,7 @@ impl PlanCache {
     /// Caches a description if its shape is cached.
     pub(crate) fn keep_description(
         &self,
-        cut: &Cut,
+        fingerprint: &Fingerprint,
         declared: &[Option<SqlType>],
         environment: &Environment,
         catalog: &StatementCatalog,
@@ -198,10 +198,10 @@ impl PlanCache {
     ) {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
         let mut state = self.write();
-        let shape = state.shapes.get(cut.shape()).and_then(|known| known.shape.clone());
-        let key = shape.and_then(|shape| key_of_types(&shape, cut, declared, environment, catalog));
+        let shape = state.shapes.get(fingerprint.shape()).and_then(|known| known.shape.clone());
+        let key = shape.and_then(|shape| key_of_types(&shape, fingerprint, declared, environment, catalog));
         let Some(key) = key else { return };
-        state.change(cut.shape(), now, |known| {
+        state.change(fingerprint.shape(), now, |known| {
             if known.descriptions.len() >= TEMPLATES_PER_SHAPE_MAX {
                 known.descriptions.clear();
             }
@@ -209,10 +209,10 @@ impl PlanCache {
         });
     }
 
-    /// Notes that a plan could not be created or filled, although the statement itself could be planned.
+    /// Notes that a plan could not be created or bound, although the statement itself could be planned.
     pub(crate) fn note_failure(&self, asked: &Asked) {
         let now = self.clock.fetch_add(1, Ordering::Relaxed);
-        self.write().change(asked.cut.shape(), now, |known| {
+        self.write().change(asked.fingerprint.shape(), now, |known| {
             known.failures = known.failures.saturating_add(1);
             if known.failures >= FAILURES_MAX {
                 *known = Known { failures: known.failures, ..Known::default() };
@@ -300,9 +300,9 @@ impl Seen {
 
 /// The key that, together with the shape, identifies a statement's plan. `None` if its plan cannot be cached.
 fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
-    let mut key = key_of_constants(shape, asked.cut, asked.environment, asked.catalog)?;
+    let mut key = key_of_constants(shape, asked.fingerprint, asked.environment, asked.catalog)?;
     for (index, parameter) in asked.parameters.iter().enumerate() {
-        if !shape.is_open_parameter(index) {
+        if !shape.is_generic_parameter(index) {
             push_value(&mut key, parameter)?;
         } else if parameter.is_null() {
             // The plan depends on whether a value is NULL.
@@ -317,12 +317,12 @@ fn key_of_values(shape: &Shape, asked: &Asked) -> Option<Vec<u8>> {
 /// The key of a prepared statement's description, with declared types instead of parameter values.
 fn key_of_types(
     shape: &Shape,
-    cut: &Cut,
+    fingerprint: &Fingerprint,
     declared: &[Option<SqlType>],
     environment: &Environment,
     catalog: &StatementCatalog,
 ) -> Option<Vec<u8>> {
-    let mut key = key_of_constants(shape, cut, environment, catalog)?;
+    let mut key = key_of_constants(shape, fingerprint, environment, catalog)?;
     for sql_type in declared {
         push_text(&mut key, &sql_type.as_ref().map(ToString::to_string).unwrap_or_default());
     }
@@ -331,7 +331,7 @@ fn key_of_types(
 
 fn key_of_constants(
     shape: &Shape,
-    cut: &Cut,
+    fingerprint: &Fingerprint,
     environment: &Environment,
     catalog: &StatementCatalog,
 ) -> Option<Vec<u8>> {
@@ -343,15 +343,15 @@ fn key_of_constants(
     let flags = [format.bytea_output == ByteaOutput::Hex, catalog.leaves];
     catalog.search_path.iter().for_each(|schema| push_text(&mut key, schema));
     key.extend(flags.map(u8::from));
-    for (index, constant) in cut.constants().iter().enumerate() {
-        match (shape.is_open_constant(index), constant.is_text) {
+    for (index, constant) in fingerprint.constants().iter().enumerate() {
+        match (shape.is_generic_constant(index), constant.is_text) {
             (true, true) => {}
-            (true, false) => match Number::of(cut.written(index))? {
+            (true, false) => match Number::of(fingerprint.written(index))? {
                 Number::Int4 => key.push(1),
                 Number::Int8 => key.push(2),
                 Number::Numeric(precision, scale) => key.extend([3, precision, scale as u8]),
             },
-            (false, _) => push_text(&mut key, cut.written(index)),
+            (false, _) => push_text(&mut key, fingerprint.written(index)),
         }
     }
     Some(key)

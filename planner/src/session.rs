@@ -77,7 +77,7 @@ use self::code::Code;
 use self::copy::CopyState;
 use self::cursors::Cursors;
 use self::temporary::Temporary;
-use self::transaction::Open;
+use self::transaction::OpenTransaction;
 pub(crate) use self::transaction::meta_deadline;
 use crate::activity::{Kept, KeptKind, Link, Present};
 use crate::context::GatewayContext;
@@ -88,7 +88,7 @@ use crate::outcome::{Notice, Notices, Outcome, OutputColumn};
 use crate::panics::caught;
 use crate::role_memory::limit_kib;
 use crate::settings::{ROLE_MEMORY, Settings};
-use crate::sql::cut::Cut;
+use crate::sql::cut::Fingerprint;
 use crate::sql::functions::session::clock_us;
 use crate::sql::parse::parse;
 use crate::sql::statement::{Query, Statement};
@@ -124,7 +124,7 @@ pub struct Session {
     settings: Arc<Mutex<Settings>>,
     prepared: HashMap<String, (Prepared, Option<Arc<Kept>>)>,
     notices: Notices,
-    transaction: Option<Open>,
+    transaction: Option<OpenTransaction>,
     copy: Option<CopyState>,
     /// Tables that the statement has used; in REPEATABLE READ those of the whole transaction.
     named: NamedTables,
@@ -245,9 +245,10 @@ impl Session {
     /// A query with a cached plan is not parsed, since the plan is found by the text.
     pub fn parse(&self, sql: &str) -> Result<Vec<Statement>, SqlError> {
         if self.keeps_plans()
-            && let Some(cut) = Cut::of(sql).filter(|cut| self.gateway.plans.has_plans_of(cut))
+            && let Some(fingerprint) =
+                Fingerprint::of(sql).filter(|fingerprint| self.gateway.plans.has_plans_of(fingerprint))
         {
-            return Ok(vec![Statement::Query(Query::unread(cut))]);
+            return Ok(vec![Statement::Query(Query::unread(fingerprint))]);
         }
         parse(sql)
     }

@@ -295,7 +295,7 @@ pub struct Setting {
 
 /// One object of the catalog, as delivered to views.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Noun {
+pub enum CatalogObject {
     Table(Table),
     Group(PlacementGroup),
     Chunk(Chunk),
@@ -311,7 +311,7 @@ pub enum Noun {
 
 /// Key of an object of the catalog.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum NounKey {
+pub enum CatalogObjectKey {
     Table(TableId),
     Group(GroupId),
     Chunk(ChunkId),
@@ -327,21 +327,21 @@ pub enum NounKey {
     Comment(u32, ColumnId),
 }
 
-impl Noun {
+impl CatalogObject {
     #[must_use]
-    pub fn key(&self) -> NounKey {
+    pub fn key(&self) -> CatalogObjectKey {
         match self {
-            Self::Table(table) => NounKey::Table(table.id),
-            Self::Group(group) => NounKey::Group(group.id),
-            Self::Chunk(chunk) => NounKey::Chunk(chunk.id),
-            Self::Node(node) => NounKey::Node(node.id),
-            Self::Setting(setting) => NounKey::Setting(setting.name.clone()),
-            Self::Object(object) => NounKey::Object(object.oid),
-            Self::Role(role) => NounKey::Role(role.id),
-            Self::Access(access) => NounKey::Access(access.object),
-            Self::Workspace(workspace) => NounKey::Workspace(workspace.oid),
-            Self::Comment(comment) => NounKey::Comment(comment.object, comment.column),
-            Self::Job(job) => NounKey::Job(job.id),
+            Self::Table(table) => CatalogObjectKey::Table(table.id),
+            Self::Group(group) => CatalogObjectKey::Group(group.id),
+            Self::Chunk(chunk) => CatalogObjectKey::Chunk(chunk.id),
+            Self::Node(node) => CatalogObjectKey::Node(node.id),
+            Self::Setting(setting) => CatalogObjectKey::Setting(setting.name.clone()),
+            Self::Object(object) => CatalogObjectKey::Object(object.oid),
+            Self::Role(role) => CatalogObjectKey::Role(role.id),
+            Self::Access(access) => CatalogObjectKey::Access(access.object),
+            Self::Workspace(workspace) => CatalogObjectKey::Workspace(workspace.oid),
+            Self::Comment(comment) => CatalogObjectKey::Comment(comment.object, comment.column),
+            Self::Job(job) => CatalogObjectKey::Job(job.id),
         }
     }
 }
@@ -351,8 +351,8 @@ impl Noun {
 pub struct CatalogDelta {
     pub from: CatalogVersion,
     pub to: CatalogVersion,
-    pub changed: Vec<Noun>,
-    pub removed: Vec<NounKey>,
+    pub changed: Vec<CatalogObject>,
+    pub removed: Vec<CatalogObjectKey>,
 }
 
 /// A cell of a table. A writer needs a chunk for each cell of its rows.

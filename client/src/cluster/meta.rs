@@ -382,7 +382,7 @@ impl MetaClient {
     }
 
     /// Waits until any call from now on finds a leader that is not at `address`. That may be the last leader that
-    /// answered a call: a node that makes few calls misses whole reigns.
+    /// answered a call: a node that makes few calls misses whole terms of leadership.
     pub(super) async fn wait_for_other_leader(&self, address: &str) {
         self.0.confirmed.send_replace(address.to_owned());
         // The sender lives as long as `self`.

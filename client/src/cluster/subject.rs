@@ -99,7 +99,7 @@ impl Subject {
             );
             return self.check(is_allowed, format_args!("make this change of the catalog"));
         }
-        let is_upkeep = match command {
+        let is_maintenance = match command {
             Command::StartNode { .. }
             | Command::Placement(PlacementCommand::Propose { .. } | PlacementCommand::DiscardCopy { .. })
             | Command::ReopenChunk { .. }
@@ -110,7 +110,10 @@ impl Subject {
             Command::CreateTable(create) => create.name.starts_with("undecided_"),
             _ => false,
         };
-        self.check(is_upkeep || self.holder.may_be(NodeRole::Access), format_args!("make this change of the catalog"))
+        self.check(
+            is_maintenance || self.holder.may_be(NodeRole::Access),
+            format_args!("make this change of the catalog"),
+        )
     }
 
     fn check(&self, is_allowed: bool, what: fmt::Arguments) -> Result<(), Refusal> {

@@ -6,7 +6,8 @@ use std::sync::Arc;
 use imbl::ordmap::DiffItem;
 use imbl::{OrdMap, OrdSet};
 use meridian_proto::catalog::{
-    CatalogDelta, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, Noun, NounKey, PlacementGroup, Table,
+    CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Node, NodeRole, NodeState, PlacementGroup,
+    Table,
 };
 use meridian_proto::job::Job;
 use meridian_proto::object::{Comment, Object};
@@ -247,16 +248,16 @@ impl CatalogView {
         for key in &delta.removed {
             next.remove(key);
         }
-        for noun in &delta.changed {
-            next.remove(&noun.key());
-            next.insert(noun);
+        for catalog_object in &delta.changed {
+            next.remove(&catalog_object.key());
+            next.insert(catalog_object);
         }
         Ok(next)
     }
 
-    fn remove(&mut self, key: &NounKey) {
+    fn remove(&mut self, key: &CatalogObjectKey) {
         match key {
-            NounKey::Table(id) => {
+            CatalogObjectKey::Table(id) => {
                 if let Some(table) = Arc::make_mut(&mut self.tables).remove(id) {
                     let name = (table.namespace.clone(), table.name.clone());
                     // The same delta may have given the name to another table.
@@ -265,10 +266,10 @@ impl CatalogView {
                     }
                 }
             }
-            NounKey::Group(id) => {
+            CatalogObjectKey::Group(id) => {
                 Arc::make_mut(&mut self.groups).remove(id);
             }
-            NounKey::Chunk(id) => {
+            CatalogObjectKey::Chunk(id) => {
                 if let Some(chunk) = self.chunks_by_id.remove(id) {
                     self.chunks.remove(&cell_of(&chunk));
                     for node in chunk.nodes() {
@@ -277,73 +278,73 @@ impl CatalogView {
                 }
                 self.dropping.remove(id);
             }
-            NounKey::Node(id) => {
+            CatalogObjectKey::Node(id) => {
                 Arc::make_mut(&mut self.nodes).remove(id);
             }
-            NounKey::Setting(name) => {
+            CatalogObjectKey::Setting(name) => {
                 Arc::make_mut(&mut self.settings).remove(name);
             }
-            NounKey::Object(oid) => {
+            CatalogObjectKey::Object(oid) => {
                 Arc::make_mut(&mut self.objects).remove(oid);
             }
-            NounKey::Role(id) => {
+            CatalogObjectKey::Role(id) => {
                 Arc::make_mut(&mut self.roles).remove(id);
             }
-            NounKey::Access(object) => {
+            CatalogObjectKey::Access(object) => {
                 Arc::make_mut(&mut self.access).remove(object);
             }
-            NounKey::Workspace(oid) => {
+            CatalogObjectKey::Workspace(oid) => {
                 Arc::make_mut(&mut self.workspaces).remove(oid);
             }
-            NounKey::Comment(object, column) => {
+            CatalogObjectKey::Comment(object, column) => {
                 Arc::make_mut(&mut self.comments).remove(&(*object, *column));
             }
-            NounKey::Job(id) => {
+            CatalogObjectKey::Job(id) => {
                 Arc::make_mut(&mut self.jobs).remove(id);
             }
         }
     }
 
-    fn insert(&mut self, noun: &Noun) {
-        match noun {
-            Noun::Table(table) => {
+    fn insert(&mut self, catalog_object: &CatalogObject) {
+        match catalog_object {
+            CatalogObject::Table(table) => {
                 Arc::make_mut(&mut self.names).insert((table.namespace.clone(), table.name.clone()), table.id);
                 Arc::make_mut(&mut self.tables).insert(table.id, Arc::new(table.clone()));
             }
-            Noun::Group(group) => {
+            CatalogObject::Group(group) => {
                 Arc::make_mut(&mut self.groups).insert(group.id, Arc::new(group.clone()));
             }
-            Noun::Chunk(chunk) if chunk.state == ChunkState::Dropping => {
+            CatalogObject::Chunk(chunk) if chunk.state == ChunkState::Dropping => {
                 self.dropping.insert(chunk.id, Arc::new(chunk.clone()));
             }
-            Noun::Chunk(chunk) => {
+            CatalogObject::Chunk(chunk) => {
                 let shared = Arc::new(chunk.clone());
                 self.copies.extend(chunk.nodes().map(|node| (node, chunk.id)));
                 self.chunks_by_id.insert(chunk.id, Arc::clone(&shared));
                 self.chunks.insert(cell_of(chunk), shared);
             }
-            Noun::Node(node) => {
+            CatalogObject::Node(node) => {
                 Arc::make_mut(&mut self.nodes).insert(node.id, Arc::new(node.clone()));
             }
-            Noun::Setting(setting) => {
+            CatalogObject::Setting(setting) => {
                 Arc::make_mut(&mut self.settings).insert(setting.name.clone(), setting.value.clone());
             }
-            Noun::Object(object) => {
+            CatalogObject::Object(object) => {
                 Arc::make_mut(&mut self.objects).insert(object.oid, Arc::new(object.clone()));
             }
-            Noun::Role(role) => {
+            CatalogObject::Role(role) => {
                 Arc::make_mut(&mut self.roles).insert(role.id, Arc::new(role.clone()));
             }
-            Noun::Access(access) => {
+            CatalogObject::Access(access) => {
                 Arc::make_mut(&mut self.access).insert(access.object, Arc::new(access.clone()));
             }
-            Noun::Workspace(workspace) => {
+            CatalogObject::Workspace(workspace) => {
                 Arc::make_mut(&mut self.workspaces).insert(workspace.oid, Arc::new(workspace.clone()));
             }
-            Noun::Comment(comment) => {
+            CatalogObject::Comment(comment) => {
                 Arc::make_mut(&mut self.comments).insert((comment.object, comment.column), Arc::new(comment.clone()));
             }
-            Noun::Job(job) => {
+            CatalogObject::Job(job) => {
                 Arc::make_mut(&mut self.jobs).insert(job.id, Arc::new(job.clone()));
             }
         }
@@ -361,8 +362,8 @@ mod tests {
 
     use super::*;
 
-    fn chunk(id: u64, table: u32, slot: u32, start: i64) -> Noun {
-        Noun::Chunk(Chunk {
+    fn chunk(id: u64, table: u32, slot: u32, start: i64) -> CatalogObject {
+        CatalogObject::Chunk(Chunk {
             id: ChunkId(id),
             oid: 20_000 + id as u32,
             created: None,
@@ -381,7 +382,7 @@ mod tests {
         })
     }
 
-    fn delta(from: u64, to: u64, changed: Vec<Noun>, removed: Vec<NounKey>) -> CatalogDelta {
+    fn delta(from: u64, to: u64, changed: Vec<CatalogObject>, removed: Vec<CatalogObjectKey>) -> CatalogDelta {
         CatalogDelta { from: CatalogVersion(from), to: CatalogVersion(to), changed, removed }
     }
 
@@ -391,26 +392,26 @@ mod tests {
         let view = CatalogView::default().apply(&delta(0, 5, changed, vec![])).unwrap();
         let ids: Vec<_> = view.chunks_of(TableId(7)).map(|chunk| chunk.id.0).collect();
         assert_eq!(ids, [3, 2, 1]);
-        let next = view.apply(&delta(5, 6, vec![], vec![NounKey::Chunk(ChunkId(2))])).unwrap();
+        let next = view.apply(&delta(5, 6, vec![], vec![CatalogObjectKey::Chunk(ChunkId(2))])).unwrap();
         assert!(next.chunk(ChunkId(2)).is_none());
         assert!(view.chunk(ChunkId(2)).is_some(), "an older view keeps what it had");
     }
 
     #[test]
     fn a_dropped_chunk_is_asked_for_decisions_only() {
-        let Noun::Chunk(active) = chunk(1, 7, 0, 0) else { unreachable!() };
-        let dropping = Noun::Chunk(Chunk { state: ChunkState::Dropping, ..active.clone() });
-        let view = CatalogView::default().apply(&delta(0, 5, vec![Noun::Chunk(active)], vec![])).unwrap();
+        let CatalogObject::Chunk(active) = chunk(1, 7, 0, 0) else { unreachable!() };
+        let dropping = CatalogObject::Chunk(Chunk { state: ChunkState::Dropping, ..active.clone() });
+        let view = CatalogView::default().apply(&delta(0, 5, vec![CatalogObject::Chunk(active)], vec![])).unwrap();
         let view = view.apply(&delta(5, 6, vec![dropping], vec![])).unwrap();
         assert_eq!((view.chunk(ChunkId(1)), view.chunks_of(TableId(7)).count()), (None, 0));
         assert!(view.dropping(ChunkId(1)).is_some());
-        let view = view.apply(&delta(6, 7, vec![], vec![NounKey::Chunk(ChunkId(1))])).unwrap();
+        let view = view.apply(&delta(6, 7, vec![], vec![CatalogObjectKey::Chunk(ChunkId(1))])).unwrap();
         assert!(view.dropping(ChunkId(1)).is_none());
     }
 
     #[test]
     fn a_gap_is_refused_and_a_whole_catalog_is_not() {
-        let setting = Noun::Setting(Setting { name: "a".to_owned(), value: "1".to_owned() });
+        let setting = CatalogObject::Setting(Setting { name: "a".to_owned(), value: "1".to_owned() });
         let view = CatalogView::default().apply(&delta(0, 5, vec![setting], vec![])).unwrap();
         assert!(view.apply(&delta(4, 6, vec![], vec![])).is_err());
         let whole = view.apply(&delta(0, 9, vec![], vec![])).unwrap();

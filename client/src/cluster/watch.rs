@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use meridian_proto::catalog::{CatalogDelta, NodeRole, Noun, NounKey};
+use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, NodeRole};
 use meridian_proto::{CatalogVersion, Refusal, wire};
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -120,8 +120,8 @@ fn apply(delta: wire::CatalogDelta, meta: &MetaClient, sender: &watch::Sender<Ar
         return Ok(());
     }
     let next = view.apply(&delta).map_err(|error| error.to_string())?;
-    let has_nodes = delta.changed.iter().any(|noun| matches!(noun, Noun::Node(_)));
-    if has_nodes || delta.removed.iter().any(|key| matches!(key, NounKey::Node(_))) {
+    let has_nodes = delta.changed.iter().any(|catalog_object| matches!(catalog_object, CatalogObject::Node(_)));
+    if has_nodes || delta.removed.iter().any(|key| matches!(key, CatalogObjectKey::Node(_))) {
         // An access node that joins later may be the only one left to ask. A former address may be another cluster's.
         meta.replace_addresses(&access_addresses(&view), &access_addresses(&next));
     }

@@ -24,7 +24,7 @@ use super::messages::{decode_part, encode_part};
 use super::peers::Peers;
 use super::throttle::Throttle;
 use crate::bridge::Lane;
-use crate::office::Seat;
+use crate::replica_roles::LocalChunk;
 use crate::request::{ChunkRef, chunk_ref};
 
 /// Copies that a node receives at a time. Further senders wait.
@@ -126,14 +126,14 @@ impl Copies {
     }
 
     async fn send(&self, chunk: ChunkRef, to: NodeId) -> Result<(), Refusal> {
-        let seat = self.peers.office.locate(&self.peers.view(), chunk).await?;
+        let local = self.peers.roles.locate(&self.peers.view(), chunk).await?;
         // The follower deletes its older replica first. That replica may have the last intact copy of a rotten page.
-        if seat.chunk.in_sync.len() == 1 {
-            verify(&seat, &Throttle::new(0)).await?;
+        if local.chunk.in_sync.len() == 1 {
+            verify(&local, &Throttle::new(0)).await?;
         }
         let (mut client, envelope) = (self.peers.client(to, Traffic::Copies)?, self.peers.envelope(to));
         let ((sender, parts), (stream, body)) = (flume::bounded(1), mpsc::channel(1));
-        let read = seat.shard.call(Lane::Scan, move |shard: Shard| read_parts(shard, chunk, envelope, sender));
+        let read = local.shard.call(Lane::Scan, move |shard: Shard| read_parts(shard, chunk, envelope, sender));
         let forward = async move {
             while let Ok((part, progress)) = parts.recv_async().await {
                 let part = wire::CopyPart { part: Some(part) };
@@ -156,19 +156,25 @@ impl Copies {
             return Err(Refusal::Protocol("a copy without a start".to_owned()));
         };
         let ((from, version), chunk) = (self.peers.check(start.envelope)?, chunk_ref(start.chunk)?);
-        let view = self.peers.office.view(version).await?;
+        let view = self.peers.roles.view(version).await?;
         let known = view.chunk(chunk.chunk).filter(|known| known.epoch == chunk.epoch && known.primary == from);
-        let seat = known.and_then(|known| self.peers.office.place(&view, known));
-        let seat = seat.ok_or_else(|| Refusal::Conflict(format!("node {from} does not lead chunk {}", chunk.chunk)))?;
-        self.peers.as_long_as(|view| is_current(view, chunk), self.write_parts(seat, Lsn(start.upto), parts)).await
+        let local = known.and_then(|known| self.peers.roles.place(&view, known));
+        let local =
+            local.ok_or_else(|| Refusal::Conflict(format!("node {from} does not lead chunk {}", chunk.chunk)))?;
+        self.peers.as_long_as(|view| is_current(view, chunk), self.write_parts(local, Lsn(start.upto), parts)).await
     }
 
-    async fn write_parts(&self, seat: Seat, upto: Lsn, mut parts: Streaming<wire::CopyPart>) -> Result<(), Refusal> {
+    async fn write_parts(
+        &self,
+        local: LocalChunk,
+        upto: Lsn,
+        mut parts: Streaming<wire::CopyPart>,
+    ) -> Result<(), Refusal> {
         let _turn = self.arrivals.acquire().await;
-        let (chunk, spec, office) = (seat.chunk.id, seat.spec(Ts(0)), Arc::clone(&self.peers.office));
+        let (chunk, spec, roles) = (local.chunk.id, local.spec(Ts(0)), Arc::clone(&self.peers.roles));
         let (sender, received) = flume::bounded::<CopyPart>(1);
         let write = move |shard: Shard| async move {
-            shard.receive_chunk(spec, upto, received.into_stream()).await.inspect(|()| office.reopen(chunk))
+            shard.receive_chunk(spec, upto, received.into_stream()).await.inspect(|()| roles.reopen(chunk))
         };
         let forward = async move {
             while let Some(part) = parts.message().await.map_err(Refusal::from_status)? {
@@ -179,7 +185,7 @@ impl Copies {
             }
             Ok::<(), Refusal>(())
         };
-        try_join(seat.shard.call(Lane::Scan, write), forward).await.map(drop)
+        try_join(local.shard.call(Lane::Scan, write), forward).await.map(drop)
     }
 
     fn queue(&self) -> MutexGuard<'_, BTreeMap<Target, State>> {

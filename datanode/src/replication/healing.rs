@@ -17,7 +17,7 @@ use tracing::{debug, error, warn};
 use super::peers::Peers;
 use super::throttle::Throttle;
 use crate::bridge::{Lane, ShardHandle};
-use crate::office::Seat;
+use crate::replica_roles::LocalChunk;
 use crate::request::ChunkRef;
 
 const DISCARD_WAIT: Duration = Duration::from_secs(10);
@@ -89,7 +89,7 @@ impl Healer {
             if retried.elapsed() >= RETRY_EVERY {
                 retried = Instant::now();
                 due.extend(self.damaged().keys());
-                for shard in self.peers.office.shards() {
+                for shard in self.peers.roles.shards() {
                     due.extend(doubted(shard).await);
                 }
             }
@@ -123,9 +123,9 @@ impl Healer {
     async fn try_to_heal(&self, chunk: ChunkId) -> Option<Damage> {
         let view = self.peers.view();
         let known = view.chunk(chunk).filter(|of| of.in_sync.contains(&self.peers.node))?;
-        let seat = self.peers.office.place(&view, known)?;
-        let Err(Refusal::Corruption(damage)) = verify(&seat, &Throttle::new(0)).await else { return None };
-        let Err(error) = self.replace(&seat).await else {
+        let local = self.peers.roles.place(&view, known)?;
+        let Err(Refusal::Corruption(damage)) = verify(&local, &Throttle::new(0)).await else { return None };
+        let Err(error) = self.replace(&local).await else {
             warn!(%chunk, damage, "a damaged replica is replaced by a copy");
             return None;
         };
@@ -143,10 +143,10 @@ impl Healer {
         self.damaged.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    async fn replace(&self, seat: &Seat) -> Result<(), Refusal> {
+    async fn replace(&self, local: &LocalChunk) -> Result<(), Refusal> {
         let (chunk, mut verified) =
-            (seat.chunk.id, Err(Refusal::Unavailable("no other replica is in sync".to_owned())));
-        for node in &seat.chunk.in_sync {
+            (local.chunk.id, Err(Refusal::Unavailable("no other replica is in sync".to_owned())));
+        for node in &local.chunk.in_sync {
             if *node != self.peers.node {
                 verified = self.verify_at(*node, chunk).await;
                 if verified.is_ok() {
@@ -159,7 +159,7 @@ impl Healer {
             shard.condemn(chunk);
             Ok(())
         };
-        seat.shard.call(Lane::Replication, condemn).await?;
+        local.shard.call(Lane::Replication, condemn).await?;
         self.discard(chunk).await
     }
 
@@ -193,8 +193,8 @@ impl Healer {
 }
 
 /// Verifies all checksums of a replica. Dropping the future ends the work on the shard.
-pub async fn verify(seat: &Seat, throttle: &Throttle) -> Result<(), Refusal> {
-    let (chunk, (sender, reads)) = (seat.chunk.id, flume::bounded::<u64>(1));
+pub async fn verify(local: &LocalChunk, throttle: &Throttle) -> Result<(), Refusal> {
+    let (chunk, (sender, reads)) = (local.chunk.id, flume::bounded::<u64>(1));
     let verify = move |shard: Shard| async move {
         shard.verify_chunk(chunk, &async |bytes| sender.send_async(bytes).await.map_err(|_| Refusal::Canceled)).await
     };
@@ -203,7 +203,7 @@ pub async fn verify(seat: &Seat, throttle: &Throttle) -> Result<(), Refusal> {
             throttle.pass(bytes).await;
         }
     };
-    join(seat.shard.call(Lane::Scan, verify), pace).await.0
+    join(local.shard.call(Lane::Scan, verify), pace).await.0
 }
 
 async fn doubted(shard: &ShardHandle<Shard>) -> Vec<ChunkId> {

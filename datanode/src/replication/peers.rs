@@ -9,13 +9,13 @@ use meridian_proto::{CatalogVersion, ClusterId, NodeId, Refusal, WIRE_VERSION, w
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-use crate::office::Office;
+use crate::replica_roles::ReplicaRoles;
 use crate::request::check_wire_version;
 
 pub struct Peers {
     pub node: NodeId,
     pub cluster: Cluster,
-    pub office: Arc<Office>,
+    pub roles: Arc<ReplicaRoles>,
     cluster_id: ClusterId,
     phase: watch::Sender<Phase>,
 }
@@ -29,8 +29,8 @@ pub enum Phase {
 }
 
 impl Peers {
-    pub fn new(node: NodeId, cluster_id: ClusterId, cluster: Cluster, office: Arc<Office>) -> Self {
-        Self { node, cluster, office, cluster_id, phase: watch::Sender::new(Phase::Running) }
+    pub fn new(node: NodeId, cluster_id: ClusterId, cluster: Cluster, roles: Arc<ReplicaRoles>) -> Self {
+        Self { node, cluster, roles, cluster_id, phase: watch::Sender::new(Phase::Running) }
     }
 
     pub fn view(&self) -> Arc<CatalogView> {

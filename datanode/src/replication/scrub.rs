@@ -36,8 +36,8 @@ async fn scrub(peers: &Peers, healer: &Healer, throttle: &Throttle) {
     for chunk in &chunks {
         throttle.pass(CHUNK_BYTES).await;
         let view = peers.view();
-        let Some(seat) = view.chunk(*chunk).and_then(|chunk| peers.office.place(&view, chunk)) else { continue };
-        match verify(&seat, throttle).await {
+        let Some(local) = view.chunk(*chunk).and_then(|chunk| peers.roles.place(&view, chunk)) else { continue };
+        match verify(&local, throttle).await {
             Ok(()) => {}
             Err(Refusal::Corruption(damage)) => {
                 error!(%chunk, damage, "the scrub has found damage");

@@ -64,7 +64,7 @@ impl ReplicationService {
             let mut view = self.peers.view();
             // Writes to other chunks wait behind this batch, so a newer view is awaited only when it is needed.
             if batch.messages.iter().any(|message| chunk_of(&view, message).is_none()) {
-                view = self.peers.office.view(version).await?;
+                view = self.peers.roles.view(version).await?;
             }
             self.deliver(&view, from, batch.messages).await?;
         }
@@ -77,13 +77,13 @@ impl ReplicationService {
         from: NodeId,
         messages: Vec<wire::ReplicaMessage>,
     ) -> Result<(), Refusal> {
-        let office = &self.peers.office;
-        let (mut by_shard, mut openings) = (vec![Vec::new(); office.shards().len()], Vec::new());
+        let roles = &self.peers.roles;
+        let (mut by_shard, mut openings) = (vec![Vec::new(); roles.shards().len()], Vec::new());
         for message in messages {
             let Some(chunk) = chunk_of(view, &message) else { continue };
             // A primary is not awaited: it takes office through these messages.
             if chunk.primary != self.peers.node {
-                openings.push(office.follow(view, chunk));
+                openings.push(roles.follow(view, chunk));
             }
             let shard = view.chunk(chunk.id).and_then(|active| view.shard_on(active, self.peers.node));
             let delivery = Delivery { chunk: chunk.id, message: decode(message)?, is_for_any: shard.is_none() };
@@ -95,7 +95,7 @@ impl ReplicationService {
         // A replica that could not be opened ignores its messages.
         join_all(openings).await;
         let mut calls = Vec::new();
-        for (shard, deliveries) in office.shards().iter().zip(by_shard) {
+        for (shard, deliveries) in roles.shards().iter().zip(by_shard) {
             if !deliveries.is_empty() {
                 calls.push(shard.call(Lane::Replication, move |shard: Shard| deliver_on(shard, from, deliveries)));
             }
@@ -104,11 +104,11 @@ impl ReplicationService {
     }
 
     async fn verify(&self, request: wire::VerifyChunkRequest) -> Result<(), Refusal> {
-        let view = self.peers.office.view(self.peers.check(request.envelope)?.1).await?;
+        let view = self.peers.roles.view(self.peers.check(request.envelope)?.1).await?;
         let chunk = view.chunk(ChunkId(request.chunk)).filter(|chunk| chunk.in_sync.contains(&self.peers.node));
-        let seat = chunk.and_then(|chunk| self.peers.office.place(&view, chunk));
-        let seat = seat.ok_or_else(|| Refusal::Conflict(format!("chunk {} is not in sync here", request.chunk)))?;
-        verify(&seat, &Throttle::new(0)).await
+        let local = chunk.and_then(|chunk| self.peers.roles.place(&view, chunk));
+        let local = local.ok_or_else(|| Refusal::Conflict(format!("chunk {} is not in sync here", request.chunk)))?;
+        verify(&local, &Throttle::new(0)).await
     }
 }
 

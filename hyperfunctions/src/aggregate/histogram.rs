@@ -14,8 +14,8 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NUMERIC_VALUE_OUT_OF_RANGE};
 
 use crate::failures::{no_such_function, refusal};
-use crate::made::check_bytes;
 use crate::number::width_bucket::double_bucket;
+use crate::string_budget::check_bytes;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 struct Histogram {

@@ -21,9 +21,9 @@ use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{ARRAY_SUBSCRIPT_ERROR, NULL_VALUE_NOT_ALLOWED};
 
 use crate::failures::{no_such_function, refusal};
-use crate::made::column_of;
 use crate::number::numerics::{UNLIMITED, keys};
 use crate::properties::Properties;
+use crate::string_budget::column_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {

@@ -10,8 +10,8 @@ use datafusion::logical_expr::{ColumnarValue, ScalarFunctionArgs, ScalarUDF, Sca
 
 use crate::failures::no_such_function;
 use crate::form::{Form, Kind as Type, functions as of_forms};
-use crate::made::column_of;
 use crate::properties::Properties;
+use crate::string_budget::column_of;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {

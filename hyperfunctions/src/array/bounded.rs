@@ -11,7 +11,7 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature,
 };
 
-use crate::made::check_bytes;
+use crate::string_budget::check_bytes;
 
 /// Whether a function of DataFusion is called with this limit.
 #[must_use]

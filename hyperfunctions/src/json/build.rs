@@ -13,7 +13,7 @@ use meridian_proto::sqlstate::{ARRAY_SUBSCRIPT_ERROR, INVALID_PARAMETER_VALUE, N
 use super::value::write_string;
 use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms, texts_of};
-use crate::made::Texts;
+use crate::string_budget::Texts;
 
 pub(super) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Any, Jsonb, Jsonbs, Texts};

@@ -25,7 +25,7 @@ use datafusion::common::Result;
 use datafusion::logical_expr::ScalarUDF;
 
 use crate::form::{all_valid, texts_of};
-use crate::made::Texts;
+use crate::string_budget::Texts;
 
 use value::{Json, parse};
 

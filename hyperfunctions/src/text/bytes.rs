@@ -11,8 +11,8 @@ use meridian_proto::bytea::unescape;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, INVALID_TEXT_REPRESENTATION};
 
 use crate::failures::{no_such_function, refusal};
-use crate::made::column_of;
 use crate::properties::Properties;
+use crate::string_budget::column_of;
 
 const BASE64: &[u8; 64] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
 const HEX: &[u8; 16] = b"0123456789abcdef";

@@ -15,7 +15,7 @@ use regex::{Captures, Regex, RegexBuilder};
 
 use crate::failures::{pattern_refusal, refusal};
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::made::Texts;
+use crate::string_budget::Texts;
 
 /// Largest size of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 10 << 20;

@@ -13,7 +13,7 @@ use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, all_valid, functions as of_forms, texts_of};
-use crate::made::Texts;
+use crate::string_budget::Texts;
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {
     use Kind::{Any, Array, BigInt, Bytes, Integer, Text};

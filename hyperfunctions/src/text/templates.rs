@@ -9,7 +9,7 @@ use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, NULL_VALUE_NOT_ALLOWED};
 
 use crate::failures::refusal;
 use crate::form::{Form, Kind, functions as of_forms, texts_of};
-use crate::made::Texts;
+use crate::string_budget::Texts;
 use crate::text::quoting::{quote_identifier, quote_literal};
 
 pub(crate) fn functions() -> Vec<Arc<ScalarUDF>> {

@@ -12,8 +12,8 @@ use datafusion::logical_expr::{
 use meridian_proto::SqlType;
 
 use crate::failures::no_such_function;
-use crate::made::Texts;
 use crate::properties::Properties;
+use crate::string_budget::Texts;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Kind {

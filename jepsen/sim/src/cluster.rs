@@ -11,7 +11,7 @@ mod meta;
 
 mod node;
 mod service;
-mod upkeep;
+mod maintenance;
 
 mod gateway;
 mod transaction;

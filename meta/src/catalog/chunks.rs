@@ -1,6 +1,6 @@
 //! Chunks. A chunk is created when a writer first needs its cell.
 
-use meridian_proto::catalog::{Cell, Chunk, ChunkState, Node, NounKey, PlacementGroup, Table};
+use meridian_proto::catalog::{CatalogObjectKey, Cell, Chunk, ChunkState, Node, PlacementGroup, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::{ChunkId, Epoch, NodeId, Refusal, Slot, TableId, TimeRange, TimeUs};
 
@@ -92,7 +92,7 @@ impl Catalog {
                 for node in chunk.nodes() {
                     self.copies.remove(&(node, *id));
                 }
-                self.changed.insert(NounKey::Chunk(*id));
+                self.changed.insert(CatalogObjectKey::Chunk(*id));
             }
         }
         Ok(Reply::Done)

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_proto::catalog::{NounKey, Table};
+use meridian_proto::catalog::{CatalogObjectKey, Table};
 use meridian_proto::command::Reply;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey};
 use meridian_proto::sqlstate::{
@@ -62,7 +62,8 @@ impl Catalog {
 
     /// Checks the keys at the end of a batch. A table's earlier definitions may precede its dimensions.
     pub(super) fn check_changed_keys(&self) -> Result<(), Refusal> {
-        let mut changed = self.tables.values().filter(|table| self.changed.contains(&NounKey::Table(table.id)));
+        let mut changed =
+            self.tables.values().filter(|table| self.changed.contains(&CatalogObjectKey::Table(table.id)));
         changed.try_for_each(|table| table.check_keys())
     }
 

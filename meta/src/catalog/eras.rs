@@ -1,6 +1,6 @@
 //! Records the history of the catalog, so that a data node can tell it from the history of an older copy (R15).
 
-use meridian_proto::catalog::{NounKey, Setting};
+use meridian_proto::catalog::{CatalogObjectKey, Setting};
 use meridian_proto::{CatalogVersion, ChunkId, StartMark, era};
 
 use super::{Answer, Catalog, Proposal};
@@ -40,7 +40,7 @@ impl Catalog {
     }
 
     fn record(&mut self, version: CatalogVersion, Setting { name, value }: Setting) {
-        self.changed.insert(NounKey::Setting(name.clone()));
+        self.changed.insert(CatalogObjectKey::Setting(name.clone()));
         self.settings.insert(name, value);
         self.version = version;
     }

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_proto::catalog::{Hypertable, Node, NodeRole, NodeState, NounKey, PlacementGroup, Table};
+use meridian_proto::catalog::{CatalogObjectKey, Hypertable, Node, NodeRole, NodeState, PlacementGroup, Table};
 use meridian_proto::{GroupId, NodeId, Slot, TableId};
 
 use super::Catalog;
@@ -87,7 +87,7 @@ impl Catalog {
 
     pub(super) fn remove_group(&mut self, id: GroupId) {
         if self.groups.remove(&id).is_some() {
-            self.changed.insert(NounKey::Group(id));
+            self.changed.insert(CatalogObjectKey::Group(id));
         }
     }
 

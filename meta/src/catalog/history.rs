@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, VecDeque};
 
 use meridian_proto::CatalogVersion;
-use meridian_proto::catalog::{CatalogDelta, NounKey};
+use meridian_proto::catalog::{CatalogDelta, CatalogObjectKey};
 
 use super::Catalog;
 
@@ -15,7 +15,7 @@ const KEYS_MAX: usize = 100_000;
 pub struct History {
     /// Version after which all changes are known.
     known_after: CatalogVersion,
-    steps: VecDeque<(CatalogVersion, Vec<NounKey>)>,
+    steps: VecDeque<(CatalogVersion, Vec<CatalogObjectKey>)>,
     key_count: usize,
 }
 
@@ -27,7 +27,7 @@ impl History {
     }
 
     /// Adds the changes of `version`.
-    pub fn record(&mut self, version: CatalogVersion, keys: Vec<NounKey>) {
+    pub fn record(&mut self, version: CatalogVersion, keys: Vec<CatalogObjectKey>) {
         self.key_count += keys.len();
         self.steps.push_back((version, keys));
         while self.key_count > KEYS_MAX
@@ -51,11 +51,11 @@ impl History {
             return catalog.whole();
         }
         let first = self.steps.partition_point(|(version, _)| *version <= after);
-        let keys: BTreeSet<&NounKey> = self.steps.range(first..).flat_map(|(_, keys)| keys).collect();
+        let keys: BTreeSet<&CatalogObjectKey> = self.steps.range(first..).flat_map(|(_, keys)| keys).collect();
         let mut delta = CatalogDelta { from: after, to: catalog.version(), changed: Vec::new(), removed: Vec::new() };
         for key in keys {
-            match catalog.noun(key) {
-                Some(noun) => delta.changed.push(noun),
+            match catalog.catalog_object(key) {
+                Some(catalog_object) => delta.changed.push(catalog_object),
                 None => delta.removed.push(key.clone()),
             }
         }

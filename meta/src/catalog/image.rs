@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use meridian_proto::catalog::Noun;
+use meridian_proto::catalog::CatalogObject;
 use meridian_proto::command::Reply;
 use meridian_proto::job::FIRST_JOB;
 use meridian_proto::{CatalogVersion, NodeId, ProducerId, Refusal, Sequence, StartMark, Ts, wire};
@@ -26,9 +26,9 @@ struct CatalogMessage {
     version: u64,
     #[prost(message, optional, tag = "2")]
     counters: Option<CountersMessage>,
-    /// Encoded [`wire::Noun`]s. They are decoded one by one, since a decoded one takes several times the memory.
+    /// Encoded [`wire::CatalogObject`]s. They are decoded one by one, since a decoded one takes several times the memory.
     #[prost(bytes = "vec", repeated, tag = "3")]
-    nouns: Vec<Vec<u8>>,
+    catalog_objects: Vec<Vec<u8>>,
     #[prost(uint64, tag = "4")]
     oracle_upto: u64,
     #[prost(message, repeated, tag = "5")]
@@ -104,7 +104,7 @@ impl Catalog {
                 producer: counters.producer,
                 job: counters.job,
             }),
-            nouns: Vec::new(),
+            catalog_objects: Vec::new(),
             oracle_upto: self.oracle_upto.0,
             producers: Vec::new(),
             marks: self.marks.iter().map(|(node, mark)| MarkMessage { node: node.0, mark: mark.0 }).collect(),
@@ -113,11 +113,11 @@ impl Catalog {
             producers: vec![encode_producer(*id, answered)],
             ..CatalogMessage::default()
         });
-        let nouns = self.nouns().map(|noun| CatalogMessage {
-            nouns: vec![wire::Noun::from(noun).encode_to_vec()],
+        let catalog_objects = self.catalog_objects().map(|catalog_object| CatalogMessage {
+            catalog_objects: vec![wire::CatalogObject::from(catalog_object).encode_to_vec()],
             ..CatalogMessage::default()
         });
-        std::iter::once(head).chain(producers).chain(nouns).map(|message| message.encode_to_vec())
+        std::iter::once(head).chain(producers).chain(catalog_objects).map(|message| message.encode_to_vec())
     }
 
     /// The whole catalog as one message. Messages in a row read as one.
@@ -127,10 +127,10 @@ impl Catalog {
     }
 
     /// All objects, a limited number at a time.
-    pub fn pieces(&self) -> impl Iterator<Item = Vec<wire::Noun>> + Send + '_ {
-        let mut nouns = self.nouns().map(wire::Noun::from);
+    pub fn pieces(&self) -> impl Iterator<Item = Vec<wire::CatalogObject>> + Send + '_ {
+        let mut catalog_objects = self.catalog_objects().map(wire::CatalogObject::from);
         std::iter::from_fn(move || {
-            Some(nouns.by_ref().take(PIECE_NOUNS).collect::<Vec<_>>()).filter(|piece| !piece.is_empty())
+            Some(catalog_objects.by_ref().take(PIECE_NOUNS).collect::<Vec<_>>()).filter(|piece| !piece.is_empty())
         })
     }
 
@@ -164,21 +164,21 @@ impl Catalog {
         })
     }
 
-    fn put(&mut self, noun: Noun) {
-        match noun {
-            Noun::Table(table) => self.put_table(table),
-            Noun::Group(group) => self.put_group(group),
-            Noun::Chunk(chunk) => self.put_chunk(chunk),
-            Noun::Node(node) => self.put_node(node),
-            Noun::Setting(setting) => {
+    fn put(&mut self, catalog_object: CatalogObject) {
+        match catalog_object {
+            CatalogObject::Table(table) => self.put_table(table),
+            CatalogObject::Group(group) => self.put_group(group),
+            CatalogObject::Chunk(chunk) => self.put_chunk(chunk),
+            CatalogObject::Node(node) => self.put_node(node),
+            CatalogObject::Setting(setting) => {
                 self.settings.insert(setting.name, setting.value);
             }
-            Noun::Object(object) => self.put_object(object),
-            Noun::Role(role) => self.put_role(role),
-            Noun::Access(access) => self.put_access(access),
-            Noun::Workspace(workspace) => self.put_workspace(workspace),
-            Noun::Comment(comment) => self.put_comment(comment),
-            Noun::Job(job) => self.put_job(job),
+            CatalogObject::Object(object) => self.put_object(object),
+            CatalogObject::Role(role) => self.put_role(role),
+            CatalogObject::Access(access) => self.put_access(access),
+            CatalogObject::Workspace(workspace) => self.put_workspace(workspace),
+            CatalogObject::Comment(comment) => self.put_comment(comment),
+            CatalogObject::Job(job) => self.put_job(job),
         }
     }
 }
@@ -194,9 +194,10 @@ impl CatalogDecoder {
             Some(catalog) => catalog,
             None => self.0.insert(Catalog::from_head(&message)?),
         };
-        for noun in message.nouns {
-            let noun = wire::Noun::decode(noun.as_slice()).map_err(|error| ImageError(error.to_string()))?;
-            catalog.put(Noun::try_from(noun).map_err(|error| ImageError(error.to_string()))?);
+        for catalog_object in message.catalog_objects {
+            let catalog_object = wire::CatalogObject::decode(catalog_object.as_slice())
+                .map_err(|error| ImageError(error.to_string()))?;
+            catalog.put(CatalogObject::try_from(catalog_object).map_err(|error| ImageError(error.to_string()))?);
         }
         for producer in message.producers {
             let (id, answered) = decode_producer(producer)?;

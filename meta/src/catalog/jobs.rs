@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::NounKey;
+use meridian_proto::catalog::CatalogObjectKey;
 use meridian_proto::command::{AlterJob, Command, JobFailure, Reply};
 use meridian_proto::job::{FIRST_JOB, Job, JobError, Lease};
 use meridian_proto::sqlstate::{DUPLICATE_OBJECT, UNDEFINED_OBJECT};
@@ -177,11 +177,11 @@ impl Catalog {
 
     fn remove_job(&mut self, id: JobId) {
         self.jobs.remove(&id);
-        self.changed.insert(NounKey::Job(id));
+        self.changed.insert(CatalogObjectKey::Job(id));
     }
 
     pub(super) fn put_job(&mut self, job: Job) {
-        self.changed.insert(NounKey::Job(job.id));
+        self.changed.insert(CatalogObjectKey::Job(job.id));
         self.jobs.insert(job.id, Arc::new(job));
     }
 }

@@ -1,6 +1,6 @@
 //! Nodes. A node joins under an id that is never reused, and the catalog counts its starts.
 
-use meridian_proto::catalog::{ChunkState, Node, NodeRole, NodeState, NounKey, Standing};
+use meridian_proto::catalog::{CatalogObjectKey, ChunkState, Node, NodeRole, NodeState, Standing};
 use meridian_proto::command::{JoinNode, Reply};
 use meridian_proto::replicas::LogEnd;
 use meridian_proto::sqlstate::{
@@ -174,7 +174,7 @@ impl Catalog {
         self.evict_copies(id);
         self.nodes.remove(&id);
         self.marks.remove(&id);
-        self.changed.insert(NounKey::Node(id));
+        self.changed.insert(CatalogObjectKey::Node(id));
         self.replace_groups();
         Ok(())
     }

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use meridian_proto::catalog::{NounKey, number_in_batch};
+use meridian_proto::catalog::{CatalogObjectKey, number_in_batch};
 use meridian_proto::command::Reply;
 use meridian_proto::continuous::INTERNAL;
 use meridian_proto::object::{Comment, NEXT_UNCHANGED, Object, ObjectKind};
@@ -167,7 +167,7 @@ impl Catalog {
 
     pub(super) fn remove_object(&mut self, oid: u32) {
         self.objects.remove(&oid);
-        self.changed.insert(NounKey::Object(oid));
+        self.changed.insert(CatalogObjectKey::Object(oid));
         self.forget_access(oid);
     }
 
@@ -186,7 +186,7 @@ impl Catalog {
 
     pub(super) fn put_comment(&mut self, comment: Comment) {
         let key = (comment.object, comment.column);
-        self.changed.insert(NounKey::Comment(key.0, key.1));
+        self.changed.insert(CatalogObjectKey::Comment(key.0, key.1));
         if comment.text.is_empty() {
             self.comments.remove(&key);
         } else {
@@ -196,7 +196,8 @@ impl Catalog {
 
     /// Removes the comments of objects and columns that the last command dropped.
     pub(super) fn drop_stray_comments(&mut self) {
-        let is_definition = |key: &NounKey| matches!(key, NounKey::Table(_) | NounKey::Object(_));
+        let is_definition =
+            |key: &CatalogObjectKey| matches!(key, CatalogObjectKey::Table(_) | CatalogObjectKey::Object(_));
         if self.comments.is_empty() || !self.changed.iter().any(is_definition) {
             return;
         }
@@ -212,7 +213,7 @@ impl Catalog {
     }
 
     pub(super) fn put_object(&mut self, object: Object) {
-        self.changed.insert(NounKey::Object(object.oid));
+        self.changed.insert(CatalogObjectKey::Object(object.oid));
         self.objects.insert(object.oid, Arc::new(object));
     }
 }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::NounKey;
+use meridian_proto::catalog::CatalogObjectKey;
 use meridian_proto::command::Reply;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::role::{
@@ -63,7 +63,7 @@ impl Catalog {
             return Err(Refusal::Catalog { sqlstate: DEPENDENT_OBJECTS_STILL_EXIST.to_owned(), message, hint });
         }
         self.roles.remove(&id);
-        self.changed.insert(NounKey::Role(id));
+        self.changed.insert(CatalogObjectKey::Role(id));
         let concerned = |role: &&Arc<Role>| {
             role.member_of.iter().any(|group| group.role == id)
                 || role.defaults.iter().any(|default| default.grant.grantee == id)
@@ -163,19 +163,19 @@ impl Catalog {
     }
 
     pub(super) fn put_role(&mut self, role: Role) {
-        self.changed.insert(NounKey::Role(role.id));
+        self.changed.insert(CatalogObjectKey::Role(role.id));
         self.roles.insert(role.id, Arc::new(role));
     }
 
     pub(super) fn put_access(&mut self, access: Access) {
-        self.changed.insert(NounKey::Access(access.object));
+        self.changed.insert(CatalogObjectKey::Access(access.object));
         self.access.insert(access.object, Arc::new(access));
     }
 
     /// Owner and grants of an object that is removed.
     pub(super) fn forget_access(&mut self, oid: u32) {
         if self.access.remove(&oid).is_some() {
-            self.changed.insert(NounKey::Access(oid));
+            self.changed.insert(CatalogObjectKey::Access(oid));
         }
     }
 }

@@ -2,7 +2,7 @@
 //! here.
 
 use meridian_proto::Refusal;
-use meridian_proto::catalog::{NounKey, REPLICATION_FACTOR_DEFAULT};
+use meridian_proto::catalog::{CatalogObjectKey, REPLICATION_FACTOR_DEFAULT};
 use meridian_proto::command::Reply;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
@@ -30,7 +30,7 @@ impl Catalog {
             Some(value) => self.settings.insert(name.clone(), value),
             None => self.settings.remove(&name),
         };
-        self.changed.insert(NounKey::Setting(name));
+        self.changed.insert(CatalogObjectKey::Setting(name));
         Ok(Reply::Done)
     }
 }

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use meridian_proto::catalog::{Cell, Chunk, ChunkState, NounKey, Table, TableKind};
+use meridian_proto::catalog::{CatalogObjectKey, Cell, Chunk, ChunkState, Table, TableKind};
 use meridian_proto::command::{CreateTable, Reply};
 use meridian_proto::schema::{Column, TableSchema};
 use meridian_proto::sqlstate::{
@@ -81,7 +81,7 @@ impl Catalog {
         self.forget_access(id.0);
         if let Some(table) = self.tables.remove(&id) {
             self.names.remove(&(table.namespace.clone(), table.name.clone()));
-            self.changed.insert(NounKey::Table(id));
+            self.changed.insert(CatalogObjectKey::Table(id));
             self.drop_group_if_unused(table.group);
         }
     }

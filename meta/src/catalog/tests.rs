@@ -217,7 +217,11 @@ fn a_dropped_table_takes_its_chunks_and_group_along() {
     lab.catalog.take_changed();
     let drop = |if_exists| Command::DropTable { namespace: "public".into(), name: "cpu".into(), if_exists };
     assert_eq!(lab.ok(drop(false)), Reply::Done);
-    let gone = [NounKey::Table(TableId(16_384)), NounKey::Group(GroupId(2)), NounKey::Chunk(ChunkId(1))];
+    let gone = [
+        CatalogObjectKey::Table(TableId(16_384)),
+        CatalogObjectKey::Group(GroupId(2)),
+        CatalogObjectKey::Chunk(ChunkId(1)),
+    ];
     let changed = lab.catalog.take_changed();
     assert!(gone.iter().all(|key| changed.contains(key)), "{changed:?}");
     assert_eq!((lab.catalog.chunks.len(), lab.catalog.groups.len()), (0, 0));
@@ -478,7 +482,7 @@ fn a_start_raises_the_epochs_of_what_the_node_led() {
     lab.ok(start(NodeId(1), 2, "d:1"));
     let epochs: Vec<_> = lab.catalog.chunks.values().map(|chunk| (chunk.primary.0, chunk.epoch.0)).collect();
     assert_eq!(epochs, [(1, 2), (2, 1)]);
-    assert_eq!(lab.catalog.take_changed(), [NounKey::Chunk(ChunkId(1)), NounKey::Node(NodeId(1))]);
+    assert_eq!(lab.catalog.take_changed(), [CatalogObjectKey::Chunk(ChunkId(1)), CatalogObjectKey::Node(NodeId(1))]);
     assert_eq!(lab.ok(start(NodeId(1), 2, "d:1")), Reply::Done, "the answer was lost");
     assert_eq!(lab.catalog.take_changed(), []);
     let copy = "node 1 was started elsewhere, for start 2; this is start 1";
@@ -636,9 +640,9 @@ fn a_view_that_is_behind_is_sent_what_changed_since() {
     history.record(lab.catalog.version(), lab.catalog.take_changed());
     let delta = history.delta(&lab.catalog, before);
     assert_eq!((delta.from, delta.to), (before, lab.catalog.version()));
-    assert_eq!(delta.removed, [NounKey::Table(dropped), NounKey::Group(GroupId(1))]);
-    let changed: Vec<_> = delta.changed.iter().map(Noun::key).collect();
-    assert_eq!(changed, [NounKey::Table(lab.table("b").id), NounKey::Group(GroupId(2))]);
+    assert_eq!(delta.removed, [CatalogObjectKey::Table(dropped), CatalogObjectKey::Group(GroupId(1))]);
+    let changed: Vec<_> = delta.changed.iter().map(CatalogObject::key).collect();
+    assert_eq!(changed, [CatalogObjectKey::Table(lab.table("b").id), CatalogObjectKey::Group(GroupId(2))]);
     assert_eq!(history.delta(&lab.catalog, CatalogVersion(0)), lab.catalog.whole());
     let restarted = History::starting_at(lab.catalog.version());
     assert_eq!(restarted.delta(&lab.catalog, before), lab.catalog.whole());

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use meridian_proto::catalog::{NounKey, Table};
+use meridian_proto::catalog::{CatalogObjectKey, Table};
 use meridian_proto::command::{Command, Reply};
 use meridian_proto::placement::PlacementCommand::{DiscardCopy, LoseNodes, Propose, Steer};
 use meridian_proto::table_lock::TableLock;
@@ -201,7 +201,7 @@ impl Catalog {
         let objects: Vec<u32> = objects.map(|object| object.oid).collect();
         objects.into_iter().for_each(|oid| self.remove_object(oid));
         self.workspaces.remove(&workspace.oid);
-        self.changed.insert(NounKey::Workspace(workspace.oid));
+        self.changed.insert(CatalogObjectKey::Workspace(workspace.oid));
     }
 
     fn private_tables(&self, workspace: u32) -> impl Iterator<Item = &Arc<Table>> {
@@ -209,7 +209,7 @@ impl Catalog {
     }
 
     pub(super) fn put_workspace(&mut self, workspace: Workspace) {
-        self.changed.insert(NounKey::Workspace(workspace.oid));
+        self.changed.insert(CatalogObjectKey::Workspace(workspace.oid));
         self.workspaces.insert(workspace.oid, Arc::new(workspace));
     }
 }

@@ -17,7 +17,7 @@ const TICK: Duration = Duration::from_millis(100);
 pub async fn run(group: &Group, observed: &Observed, dead_after: Duration) {
     loop {
         tokio::time::sleep(TICK).await;
-        if group.reign().is_none() || group.is_resting() {
+        if group.leadership().is_none() || group.is_resting() {
             continue;
         }
         let runners = runners(group, observed, dead_after);
@@ -31,7 +31,7 @@ fn runners(group: &Group, observed: &Observed, dead_after: Duration) -> Vec<Node
     let mut nodes: Vec<NodeId> = group.read(|state| {
         state.catalog.access_nodes().filter(|node| node.state == NodeState::Live).map(|node| node.id).collect()
     });
-    nodes.retain(|node| observed.sign(*node).is_some_and(|sign| sign.at.elapsed() <= dead_after / 2));
+    nodes.retain(|node| observed.heartbeat(*node).is_some_and(|heartbeat| heartbeat.at.elapsed() <= dead_after / 2));
     nodes
 }
 

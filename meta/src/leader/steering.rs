@@ -26,7 +26,7 @@ pub async fn run(group: &Group, observed: &Observed, repair_after: Duration) {
     let mut steering = Steering::default();
     loop {
         tokio::time::sleep(TICK.max(std::mem::take(&mut steering.planning_time) * PAUSE_FACTOR)).await;
-        if group.reign().is_none() || group.is_resting() {
+        if group.leadership().is_none() || group.is_resting() {
             steering = Steering::default();
             continue;
         }

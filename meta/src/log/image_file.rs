@@ -102,7 +102,10 @@ mod tests {
         let image = released.read().unwrap().unwrap();
         assert_eq!(image.last.map(|last| last.index), Some(9999));
         assert_eq!(image.members.voters, [[1].into()]);
-        let chunks = image.catalog.nouns().filter(|noun| matches!(noun, meridian_proto::catalog::Noun::Chunk(_)));
+        let chunks = image
+            .catalog
+            .catalog_objects()
+            .filter(|catalog_object| matches!(catalog_object, meridian_proto::catalog::CatalogObject::Chunk(_)));
         assert_eq!(chunks.count(), 4);
 
         let folder = tempfile::tempdir().unwrap();

@@ -19,7 +19,7 @@ use super::{MemberOptions, Shared};
 use crate::catalog::Proposal;
 use crate::error::MetaError;
 use crate::identity::{Identity, Stage};
-use crate::leader::{self, Sign};
+use crate::leader::{self, Heartbeat};
 use crate::log::DiskSpace;
 use crate::raft::{Failure, Group};
 use crate::service::{Phase, Running};
@@ -62,7 +62,7 @@ impl Shared {
             log_end: LogEnd::Whole,
         };
         loop {
-            let announced = if group.reign().is_some() {
+            let announced = if group.leadership().is_some() {
                 self.announce_as_leader(group, identity, &start).await
             } else {
                 self.announce_to_leader(group, &start).await
@@ -148,8 +148,8 @@ struct Reporter {
 impl Reporter {
     async fn run(self, observed: std::sync::Arc<leader::Observed>) {
         loop {
-            if self.group.reign().is_some() {
-                observed.note(self.group.node(), self.own_sign());
+            if self.group.leadership().is_some() {
+                observed.note(self.group.node(), self.own_heartbeat());
             } else if let Some(leader) = self.group.leader()
                 && leader != self.group.node()
                 && let Some(address) = self.group.address_of(leader)
@@ -160,9 +160,9 @@ impl Reporter {
         }
     }
 
-    fn own_sign(&self) -> Sign {
+    fn own_heartbeat(&self) -> Heartbeat {
         let space = self.space();
-        Sign {
+        Heartbeat {
             at: Instant::now(),
             was_heard: true,
             incarnation: self.group.own_start().incarnation,

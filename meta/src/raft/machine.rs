@@ -5,7 +5,7 @@
 use std::sync::{Arc, PoisonError, RwLock};
 use std::time::Duration;
 
-use meridian_proto::catalog::{NodeRole, NounKey};
+use meridian_proto::catalog::{CatalogObjectKey, NodeRole};
 use meridian_proto::{CatalogVersion, StartMark};
 use openraft::storage::RaftStateMachine;
 use openraft::{
@@ -181,8 +181,8 @@ impl State {
 }
 
 /// Notes the address of an access node from its catalog entry.
-fn learn(catalog: &Catalog, key: &NounKey, book: &AddressBook) {
-    if let NounKey::Node(id) = key
+fn learn(catalog: &Catalog, key: &CatalogObjectKey, book: &AddressBook) {
+    if let CatalogObjectKey::Node(id) = key
         && let Some(node) = catalog.node(*id)
         && node.role == NodeRole::Access
     {

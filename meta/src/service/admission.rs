@@ -23,7 +23,7 @@ impl Running {
         };
         // The old process may have died a moment ago. Its next heartbeat, or the lack of one, tells.
         let asked = Instant::now();
-        while self.lives(old.id) && self.observed.sign(old.id).is_none_or(|sign| sign.at < asked) {
+        while self.lives(old.id) && self.observed.heartbeat(old.id).is_none_or(|heartbeat| heartbeat.at < asked) {
             if asked.elapsed() > VERDICT_WAIT {
                 return Err(Refusal::Unavailable(format!("data node \"{}\" may still be alive", old.name)));
             }

@@ -151,18 +151,18 @@ pub(super) fn denied(what: &str, name: &str) -> SqlError {
 #[cfg(test)]
 mod tests {
     use meridian_proto::CatalogVersion;
-    use meridian_proto::catalog::{CatalogDelta, Noun};
+    use meridian_proto::catalog::{CatalogDelta, CatalogObject};
     use meridian_proto::role::{Grant, Membership};
 
     use super::*;
 
-    fn role(id: u32, groups: &[u32], inherits: bool) -> Noun {
+    fn role(id: u32, groups: &[u32], inherits: bool) -> CatalogObject {
         let member = |id: &u32| Membership { role: RoleId(*id), is_admin: false };
         let member_of = groups.iter().map(member).collect();
-        Noun::Role(Role { id: RoleId(id), name: format!("r{id}"), inherits, member_of, ..Role::default() })
+        CatalogObject::Role(Role { id: RoleId(id), name: format!("r{id}"), inherits, member_of, ..Role::default() })
     }
 
-    fn view(changed: Vec<Noun>) -> CatalogView {
+    fn view(changed: Vec<CatalogObject>) -> CatalogView {
         let delta = CatalogDelta { from: CatalogVersion(0), to: CatalogVersion(1), changed, removed: vec![] };
         CatalogView::default().apply(&delta).unwrap()
     }

@@ -8,7 +8,7 @@ use datafusion::catalog::TableProvider;
 use datafusion::datasource::{ViewTable, provider_as_source};
 use datafusion::logical_expr::LogicalPlanBuilder;
 use meridian_client::cluster::CatalogView;
-use meridian_proto::catalog::{CatalogDelta, NounKey, Table};
+use meridian_proto::catalog::{CatalogDelta, CatalogObjectKey, Table};
 use meridian_proto::command::Command;
 use meridian_proto::continuous::Progress;
 use meridian_proto::object::{Comment, Object, ObjectKind};
@@ -17,7 +17,7 @@ use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ChunkId, ColumnId, NodeId, TableId};
 
 use super::actor::Actor;
-use super::maintenance::Upkeep;
+use super::maintenance::ChunkMaintenance;
 use super::source::FragmentSource;
 use super::table::{MeridianTable, TableReader};
 use crate::activity::Activity;
@@ -115,7 +115,7 @@ impl Overlay {
 }
 
 fn without_chunks(view: &CatalogView, chunks: impl Iterator<Item = ChunkId>) -> Arc<CatalogView> {
-    let removed = chunks.map(NounKey::Chunk).collect();
+    let removed = chunks.map(CatalogObjectKey::Chunk).collect();
     let delta = CatalogDelta { from: view.version(), to: view.version(), changed: Vec::new(), removed };
     Arc::new(view.apply(&delta).expect("the delta starts at the view's version"))
 }
@@ -164,7 +164,7 @@ pub(crate) struct StatementCatalog {
     pub source: Arc<dyn FragmentSource>,
     /// Whether a name is a relation of `pg_catalog`, which hides tables of other schemas.
     pub is_system_name: fn(&str) -> bool,
-    pub upkeep: Arc<dyn Upkeep>,
+    pub maintenance: Arc<dyn ChunkMaintenance>,
     pub database: String,
     /// Schemas in which names without one are searched, after the temporary schema.
     pub search_path: Vec<String>,

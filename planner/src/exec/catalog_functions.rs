@@ -255,7 +255,7 @@ impl StatementCatalog {
         match &self.deferred {
             Some(deferred) => deferred.push(command),
             None => {
-                self.upkeep.propose(command).await?;
+                self.maintenance.propose(command).await?;
             }
         }
         Ok(())
@@ -263,7 +263,7 @@ impl StatementCatalog {
 
     /// Changes the catalog now, also in a transaction block.
     pub(super) async fn change_now(&self, command: Command) -> Result<Reply, SqlError> {
-        Ok(self.upkeep.propose(command).await?)
+        Ok(self.maintenance.propose(command).await?)
     }
 }
 

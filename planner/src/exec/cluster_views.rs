@@ -256,7 +256,7 @@ async fn damage_rows(catalog: StatementCatalog) -> Result<Vec<Row>, SqlError> {
 }
 
 async fn ask_leader(catalog: &StatementCatalog) -> Result<(Vec<wire::NodeStatus>, wire::PlacementStatus), Refusal> {
-    let status = catalog.upkeep.cluster()?.meta.placement_status(Instant::now() + STATUS_WAIT).await?;
+    let status = catalog.maintenance.cluster()?.meta.placement_status(Instant::now() + STATUS_WAIT).await?;
     Ok((status.nodes, status.placement.ok_or_else(|| Refusal::Unavailable("the meta group has no leader".to_owned()))?))
 }
 

@@ -1,4 +1,4 @@
-//! Turns a cached plan into the plan of one statement. Holes get values, scans get the statement's chunks, and
+//! Turns a cached plan into the plan of one statement. Plan parameters get values, scans get the statement's chunks, and
 //! operators move into fragments. DataFusion's properties of the operators are valid for all values, and are reused.
 //! Operators with state of a single run are created anew.
 
@@ -29,8 +29,8 @@ use datafusion::physical_plan::{ExecutionPlan, ReplaceChildrenOptions};
 use meridian_fragment::{FirstRowsExec, TreeWalk, is_known_scalar};
 
 use super::aggregates::rebuilt;
-use super::filled::{filled, has_hole};
-use super::open_scan::{Filling, OpenScanExec};
+use super::filled::{bound, has_plan_parameter};
+use super::open_scan::{Bindings, GenericScanExec};
 use super::remote_scan::RemoteScanExec;
 use super::rules::after_push_down;
 use super::rules::push_down::absorbed;
@@ -38,22 +38,22 @@ use crate::sql::functions::hole::number_of;
 use crate::sql::functions::is_lasting;
 
 /// The plan for one statement. `None` if its scans have other numbers of partitions than `plan` was made for.
-pub(crate) fn fill(plan: &Arc<dyn ExecutionPlan>, filling: &Filling) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    filled_plan(plan, filling)?.map(after_push_down).transpose()
+pub(crate) fn bind(plan: &Arc<dyn ExecutionPlan>, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    bound_plan(plan, bindings)?.map(after_push_down).transpose()
 }
 
-fn filled_plan(plan: &Arc<dyn ExecutionPlan>, filling: &Filling) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-    if let Some(scan) = plan.downcast_ref::<OpenScanExec>() {
-        return scan.fill(filling);
+fn bound_plan(plan: &Arc<dyn ExecutionPlan>, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+    if let Some(scan) = plan.downcast_ref::<GenericScanExec>() {
+        return scan.bind(bindings);
     }
     let mut children = Vec::with_capacity(plan.children().len());
     for child in plan.children() {
-        match filled_plan(child, filling)? {
+        match bound_plan(child, bindings)? {
             Some(child) => children.push(child),
             None => return Ok(None),
         }
     }
-    let plan = with_values(plan, &filling.values)?;
+    let plan = with_values(plan, &bindings.values)?;
     if let [child] = children.as_slice()
         && let Some(scan) = child.downcast_ref::<RemoteScanExec>()
         && let Some(absorbed) = absorbed(&plan, scan, ChildrenPropertiesMode::Keep)?
@@ -78,64 +78,64 @@ fn over(plan: Arc<dyn ExecutionPlan>, mut children: Vec<Arc<dyn ExecutionPlan>>)
     if shares { plan.reset_state() } else { Ok(plan) }
 }
 
-/// Fills the holes in an operator's own expressions.
+/// Binds the plan parameters in an operator's own expressions.
 fn with_values(plan: &Arc<dyn ExecutionPlan>, values: &[ScalarValue]) -> Result<Arc<dyn ExecutionPlan>> {
     if let Some(filter) = plan.downcast_ref::<FilterExec>() {
-        let predicate = filled(filter.predicate(), values, &filter.input().schema())?;
+        let predicate = bound(filter.predicate(), values, &filter.input().schema())?;
         if Arc::ptr_eq(&predicate, filter.predicate()) {
             return Ok(Arc::clone(plan));
         }
         return Ok(Arc::new(FilterExecBuilder::from(filter).with_predicate(predicate).build()?));
     }
-    if !has_holes(plan)? {
+    if !has_plan_parameters(plan)? {
         return Ok(Arc::clone(plan));
     }
     if let Some(projection) = plan.downcast_ref::<ProjectionExec>() {
         let schema = projection.input().schema();
         let exprs = projection.expr().iter().map(|item| {
-            let expr = filled(&item.expr, values, &schema)?;
+            let expr = bound(&item.expr, values, &schema)?;
             Ok(ProjectionExpr { expr, alias: item.alias.clone() })
         });
         let exprs = exprs.collect::<Result<Vec<_>>>()?;
         return Ok(Arc::new(ProjectionExec::try_new(exprs, Arc::clone(projection.input()))?));
     }
     if let Some(join) = plan.downcast_ref::<HashJoinExec>() {
-        let filter = join.filter().map(|filter| filled_filter(filter, values)).transpose()?;
+        let filter = join.filter().map(|filter| bound_filter(filter, values)).transpose()?;
         return join.builder().with_filter(filter).build_exec();
     }
     if let Some(join) = plan.downcast_ref::<NestedLoopJoinExec>() {
-        let filter = join.filter().map(|filter| filled_filter(filter, values)).transpose()?;
+        let filter = join.filter().map(|filter| bound_filter(filter, values)).transpose()?;
         return Ok(Arc::new(NestedLoopJoinExecBuilder::from(join).with_filter(filter).build()?));
     }
-    internal_err!("holes in {}", plan.name())
+    internal_err!("plan parameters in {}", plan.name())
 }
 
-fn filled_filter(filter: &JoinFilter, values: &[ScalarValue]) -> Result<JoinFilter> {
-    let expression = filled(filter.expression(), values, filter.schema())?;
+fn bound_filter(filter: &JoinFilter, values: &[ScalarValue]) -> Result<JoinFilter> {
+    let expression = bound(filter.expression(), values, filter.schema())?;
     Ok(JoinFilter::new(expression, filter.column_indices().to_vec(), Arc::clone(filter.schema())))
 }
 
-fn has_holes(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+fn has_plan_parameters(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     let mut found = false;
     plan.apply_expressions(&mut |expr| {
-        found |= has_hole(expr)?;
+        found |= has_plan_parameter(expr)?;
         Ok(if found { TreeNodeRecursion::Stop } else { TreeNodeRecursion::Continue })
     })?;
     Ok(found)
 }
 
-/// Refuses a plan that cannot be cached. There are three reasons: operators that would share state between runs, holes
-/// that cannot be filled, and functions that are valid for one statement only.
+/// Refuses a plan that cannot be cached. There are three reasons: operators that would share state between runs, plan parameters
+/// that cannot be bound, and functions that are valid for one statement only.
 pub(crate) fn check_may_be_kept(plan: &Arc<dyn ExecutionPlan>) -> Result<()> {
-    if plan.is::<OpenScanExec>() {
+    if plan.is::<GenericScanExec>() {
         return Ok(());
     }
     if !is_known(plan) {
         return plan_err!("{} cannot be kept", plan.name());
     }
     plan.apply_expressions(&mut |expr| expr.apply(check_function))?;
-    if has_holes(plan)? && !has_fillable_holes(plan)? {
-        return plan_err!("{} cannot be kept with holes", plan.name());
+    if has_plan_parameters(plan)? && !can_bind_plan_parameters(plan)? {
+        return plan_err!("{} cannot be kept with plan parameters", plan.name());
     }
     plan.children().into_iter().try_for_each(check_may_be_kept)
 }
@@ -161,10 +161,10 @@ fn is_known(plan: &Arc<dyn ExecutionPlan>) -> bool {
     is_row_by_row || moves || gathers || joins || plan.is::<PlaceholderRowExec>() || plan.is::<EmptyExec>()
 }
 
-fn has_fillable_holes(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
+fn can_bind_plan_parameters(plan: &Arc<dyn ExecutionPlan>) -> Result<bool> {
     if let Some(join) = plan.downcast_ref::<HashJoinExec>() {
         let mut keys = join.on().iter().flat_map(|(left, right)| [left, right]);
-        return keys.try_fold(true, |whole, key| Ok(whole && !has_hole(key)?));
+        return keys.try_fold(true, |whole, key| Ok(whole && !has_plan_parameter(key)?));
     }
     Ok(plan.is::<FilterExec>() || plan.is::<ProjectionExec>() || plan.is::<NestedLoopJoinExec>())
 }

@@ -1,4 +1,4 @@
-//! Fills the holes of physical expressions with values.
+//! Binds the plan parameters of physical expressions with values.
 
 use std::sync::Arc;
 
@@ -12,32 +12,32 @@ use meridian_fragment::TreeWalk;
 
 use crate::sql::functions::hole::number_of;
 
-/// Fills the holes of an expression over columns of `schema`. Parts that are constant then are evaluated.
-pub(super) fn filled(
+/// Binds the plan parameters of an expression over columns of `schema`. Parts that are constant then are evaluated.
+pub(super) fn bound(
     expr: &Arc<dyn PhysicalExpr>,
     values: &[ScalarValue],
     schema: &SchemaRef,
 ) -> Result<Arc<dyn PhysicalExpr>> {
     match with_literals(expr, values, schema)? {
-        Some(filled) => PhysicalExprSimplifier::new(schema).simplify(filled),
+        Some(bound) => PhysicalExprSimplifier::new(schema).simplify(bound),
         None => Ok(Arc::clone(expr)),
     }
 }
 
-/// Replaces holes by literals; `None` if the expression has no holes.
+/// Replaces plan parameters by literals; `None` if the expression has no plan parameters.
 fn with_literals(
     expr: &Arc<dyn PhysicalExpr>,
     values: &[ScalarValue],
     schema: &SchemaRef,
 ) -> Result<Option<Arc<dyn PhysicalExpr>>> {
-    if let Some((number, function)) = hole_in(expr) {
+    if let Some((number, function)) = plan_parameter_in(expr) {
         return literal(number, function, values, schema).map(Some);
     }
     let mut children: Vec<_> = expr.children().into_iter().cloned().collect();
     let mut has_changed = false;
     for child in &mut children {
-        if let Some(filled) = with_literals(child, values, schema)? {
-            *child = filled;
+        if let Some(bound) = with_literals(child, values, schema)? {
+            *child = bound;
             has_changed = true;
         }
     }
@@ -64,15 +64,15 @@ fn literal(
             let metadata = (!field.metadata().is_empty()).then(|| FieldMetadata::from(field.as_ref()));
             Ok(Arc::new(Literal::new_with_metadata(value.clone(), metadata)))
         }
-        value => internal_err!("hole {number} of {} is to be filled with {value:?}", field.data_type()),
+        value => internal_err!("plan parameter {number} of {} is to be bound to {value:?}", field.data_type()),
     }
 }
 
-fn hole_in(expr: &Arc<dyn PhysicalExpr>) -> Option<(usize, &ScalarFunctionExpr)> {
+fn plan_parameter_in(expr: &Arc<dyn PhysicalExpr>) -> Option<(usize, &ScalarFunctionExpr)> {
     let function = expr.downcast_ref::<ScalarFunctionExpr>()?;
     number_of(function.fun()).map(|number| (number, function))
 }
 
-pub(super) fn has_hole(expr: &Arc<dyn PhysicalExpr>) -> Result<bool> {
-    expr.exists(|expr| Ok(hole_in(expr).is_some()))
+pub(super) fn has_plan_parameter(expr: &Arc<dyn PhysicalExpr>) -> Result<bool> {
+    expr.exists(|expr| Ok(plan_parameter_in(expr).is_some()))
 }

@@ -305,7 +305,7 @@ async fn chunk_rows(catalog: StatementCatalog, asks: bool) -> Result<Vec<Row>, S
         chunks.extend(catalog.chunks_of(&table).into_iter().map(|chunk| (Arc::clone(&table), chunk)));
     }
     let ids: Vec<_> = chunks.iter().map(|(_, chunk)| chunk.id).collect();
-    let sizes = if asks && !ids.is_empty() { Some(catalog.upkeep.sizes(ids).await?) } else { None };
+    let sizes = if asks && !ids.is_empty() { Some(catalog.maintenance.sizes(ids).await?) } else { None };
     let mut rows = Vec::with_capacity(chunks.len());
     for (table, chunk) in chunks {
         let Some(hypertable) = table.hypertable() else { continue };

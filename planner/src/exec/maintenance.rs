@@ -18,7 +18,7 @@ use super::source::ClusterSource;
 const PROPOSE_WAIT: Duration = Duration::from_secs(15);
 
 /// Rewrites and measures chunks on their data nodes, and changes the catalog.
-pub(crate) trait Upkeep: fmt::Debug + Send + Sync {
+pub(crate) trait ChunkMaintenance: fmt::Debug + Send + Sync {
     fn maintain(&self, chunk: ChunkId, maintenance: Maintenance) -> BoxFuture<'static, Result<Maintained, Refusal>>;
 
     /// Sizes of these chunks. Chunks that no longer exist are left out.
@@ -30,7 +30,7 @@ pub(crate) trait Upkeep: fmt::Debug + Send + Sync {
     fn cluster(&self) -> Result<&Cluster, Refusal>;
 }
 
-impl Upkeep for ClusterSource {
+impl ChunkMaintenance for ClusterSource {
     fn cluster(&self) -> Result<&Cluster, Refusal> {
         Ok(&self.cluster)
     }

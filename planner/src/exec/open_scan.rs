@@ -1,4 +1,4 @@
-//! Scans of cached plans. They know the table and their predicates with holes, but nothing of a single statement: no
+//! Scans of cached plans. They know the table and their predicates with plan parameters, but nothing of a single statement: no
 //! chunks, no nodes, no snapshot. Each statement adds these from its own catalog view.
 
 use std::fmt;
@@ -20,7 +20,7 @@ use meridian_proto::object::View;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use super::catalog::StatementCatalog;
-use super::filled::filled;
+use super::filled::bound;
 use super::table::{TableReader, leaf_of, predicates};
 use crate::at_once::scan_at_once;
 use crate::catalog_types::CatalogType;
@@ -31,22 +31,22 @@ use crate::sql::plan::Relations;
 use crate::sql::set_function::SetCall;
 use crate::sql::statement::Name;
 
-/// Values and table reader with which a statement fills a cached plan.
+/// Values and table reader with which a statement binds a cached plan.
 #[derive(Debug)]
-pub(crate) struct Filling {
-    /// Values of the holes, by number.
+pub(crate) struct Bindings {
+    /// Values of the plan parameters, by number.
     pub values: Vec<ScalarValue>,
     pub reader: TableReader,
 }
 
 /// A statement's catalog while it plans for the cache. It offers only tables, because everything else depends on the
 /// statement.
-pub(crate) struct OpenCatalog<'a> {
+pub(crate) struct GenericCatalog<'a> {
     catalog: &'a StatementCatalog,
     found: Mutex<Vec<(Name, Arc<Table>)>>,
 }
 
-impl<'a> OpenCatalog<'a> {
+impl<'a> GenericCatalog<'a> {
     pub(crate) fn new(catalog: &'a StatementCatalog) -> Self {
         Self { catalog, found: Mutex::default() }
     }
@@ -57,7 +57,7 @@ impl<'a> OpenCatalog<'a> {
     }
 }
 
-impl Relations for OpenCatalog<'_> {
+impl Relations for GenericCatalog<'_> {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {
         self.catalog.check_read(schema, name)
     }
@@ -78,7 +78,7 @@ impl Relations for OpenCatalog<'_> {
         if !found.iter().any(|(known, _)| *known == name) {
             found.push((name, Arc::clone(&table)));
         }
-        Some(Arc::new(OpenTable { table, schema }))
+        Some(Arc::new(GenericTable { table, schema }))
     }
 
     fn is_hypertable(&self, name: &Name) -> bool {
@@ -125,12 +125,12 @@ impl Objects for Unnamed {
 }
 
 #[derive(Debug)]
-struct OpenTable {
+struct GenericTable {
     table: Arc<Table>,
     schema: SchemaRef,
 }
 
-impl TableProvider for OpenTable {
+impl TableProvider for GenericTable {
     fn schema(&self) -> SchemaRef {
         Arc::clone(&self.schema)
     }
@@ -146,7 +146,7 @@ impl TableProvider for OpenTable {
     scan_at_once!(plan_scan);
 }
 
-impl OpenTable {
+impl GenericTable {
     fn plan_scan(
         &self,
         state: &dyn Session,
@@ -155,21 +155,21 @@ impl OpenTable {
         limit: Option<usize>,
     ) -> Result<Arc<dyn ExecutionPlan>> {
         // Plans for one partition differ from plans for several. The first statement determines the number.
-        let Some(filling) = state.config().get_extension::<Filling>() else {
+        let Some(bindings) = state.config().get_extension::<Bindings>() else {
             return internal_err!("a plan that is kept is made without a filling");
         };
         let predicates = predicates(state, &self.schema, filters)?;
         let leaf = leaf_of(&self.table, &self.schema, projection)?;
         let table = Arc::clone(&self.table);
-        let scan = OpenScanExec::new(table, leaf, predicates, limit.filter(|_| filters.is_empty()));
-        let partitions = scan.partitions_for(&filling)?;
+        let scan = GenericScanExec::new(table, leaf, predicates, limit.filter(|_| filters.is_empty()));
+        let partitions = scan.partitions_for(&bindings)?;
         Ok(Arc::new(scan.with_partitions(partitions)))
     }
 }
 
-/// The leaf of a cached plan. It must be filled before the plan can run.
+/// The leaf of a cached plan. It must be bound before the plan can run.
 #[derive(Clone, Debug)]
-pub(crate) struct OpenScanExec {
+pub(crate) struct GenericScanExec {
     table: Arc<Table>,
     leaf: Arc<ChunkScanExec>,
     /// Filters over all columns of the table.
@@ -179,7 +179,7 @@ pub(crate) struct OpenScanExec {
     properties: Arc<PlanProperties>,
 }
 
-impl OpenScanExec {
+impl GenericScanExec {
     fn new(
         table: Arc<Table>,
         leaf: ChunkScanExec,
@@ -205,40 +205,40 @@ impl OpenScanExec {
         self.properties.output_partitioning().partition_count()
     }
 
-    fn filled_predicates(&self, filling: &Filling) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
+    fn bound_predicates(&self, bindings: &Bindings) -> Result<Vec<Arc<dyn PhysicalExpr>>> {
         let schema = self.leaf.table_schema();
-        self.predicates.iter().map(|predicate| filled(predicate, &filling.values, schema)).collect()
+        self.predicates.iter().map(|predicate| bound(predicate, &bindings.values, schema)).collect()
     }
 
-    fn partitions_for(&self, filling: &Filling) -> Result<usize> {
-        let predicates = self.filled_predicates(filling)?;
-        let (_, targets) = filling.reader.targets(&self.table, &self.leaf, &predicates)?;
+    fn partitions_for(&self, bindings: &Bindings) -> Result<usize> {
+        let predicates = self.bound_predicates(bindings)?;
+        let (_, targets) = bindings.reader.targets(&self.table, &self.leaf, &predicates)?;
         // A scan without chunks has one empty partition.
         Ok(targets.targets.len().max(1))
     }
 
     /// The scan for one statement. `None` if it has another number of partitions than the plan was made for.
-    pub(crate) fn fill(&self, filling: &Filling) -> Result<Option<Arc<dyn ExecutionPlan>>> {
-        let predicates = self.filled_predicates(filling)?;
-        let (leaf, targets) = filling.reader.targets(&self.table, &self.leaf, &predicates)?;
+    pub(crate) fn bind(&self, bindings: &Bindings) -> Result<Option<Arc<dyn ExecutionPlan>>> {
+        let predicates = self.bound_predicates(bindings)?;
+        let (leaf, targets) = bindings.reader.targets(&self.table, &self.leaf, &predicates)?;
         if targets.targets.len().max(1) != self.partitions() {
             return Ok(None);
         }
-        filling.reader.scan(&self.table, leaf, targets, self.fetch).map(Some)
+        bindings.reader.scan(&self.table, leaf, targets, self.fetch).map(Some)
     }
 }
 
-impl DisplayAs for OpenScanExec {
+impl DisplayAs for GenericScanExec {
     fn fmt_as(&self, _format: DisplayFormatType, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "OpenScanExec: table={}, partitions={}", self.table.name, self.partitions())
     }
 }
 
-impl ExecutionPlan for OpenScanExec {
+impl ExecutionPlan for GenericScanExec {
     operator_methods!(leaf);
 
     fn name(&self) -> &'static str {
-        "OpenScanExec"
+        "GenericScanExec"
     }
 
     fn schema(&self) -> SchemaRef {

@@ -16,7 +16,7 @@ use super::information::{TIMESCALEDB_INFORMATION, information_table};
 use super::relation::Relation;
 use super::system::{self, StatementObjects, system_table};
 use super::table::MeridianTable;
-use super::upkeep::{self};
+use super::upkeep;
 use super::{catalog_functions, sequence_functions};
 use crate::error::SqlError;
 use crate::sql::code::calls::{Binding, CallName, Place};

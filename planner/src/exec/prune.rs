@@ -213,7 +213,7 @@ pub(crate) mod tests {
     use datafusion::logical_expr::Expr;
     use datafusion::prelude::{SessionContext, col, lit};
     use meridian_proto::catalog::{
-        CatalogDelta, Hypertable, Node, NodeRole, NodeState, Noun, SpaceDimension, TableKind,
+        CatalogDelta, CatalogObject, Hypertable, Node, NodeRole, NodeState, SpaceDimension, TableKind,
     };
     use meridian_proto::schema::{Column, TableSchema};
     use meridian_proto::slot::hash_bytes;
@@ -225,9 +225,9 @@ pub(crate) mod tests {
     /// A hypertable `metrics (time timestamptz, host text, v double precision)` with 4 slots x 3 days on 2 nodes x 2
     /// shards, and a reference table `hosts (host text, rack bigint)`.
     pub(crate) fn view() -> CatalogView {
-        let mut nouns = vec![Noun::Table(metrics()), Noun::Table(hosts())];
+        let mut catalog_objects = vec![CatalogObject::Table(metrics()), CatalogObject::Table(hosts())];
         for id in [2, 3] {
-            nouns.push(Noun::Node(Node {
+            catalog_objects.push(CatalogObject::Node(Node {
                 id: NodeId(id),
                 role: NodeRole::Data,
                 address: format!("dn{id}:1"),
@@ -243,12 +243,13 @@ pub(crate) mod tests {
         for slot in 0..4 {
             for day in 0..3 {
                 let range = TimeRange { start: TimeUs(day * US_PER_DAY), end: TimeUs((day + 1) * US_PER_DAY) };
-                nouns.push(Noun::Chunk(chunk(id, metrics().id, slot, range)));
+                catalog_objects.push(CatalogObject::Chunk(chunk(id, metrics().id, slot, range)));
                 id += 1;
             }
         }
-        nouns.push(Noun::Chunk(chunk(id, hosts().id, 0, TimeRange::ALL)));
-        let delta = CatalogDelta { from: CatalogVersion(0), to: CatalogVersion(7), changed: nouns, removed: vec![] };
+        catalog_objects.push(CatalogObject::Chunk(chunk(id, hosts().id, 0, TimeRange::ALL)));
+        let delta =
+            CatalogDelta { from: CatalogVersion(0), to: CatalogVersion(7), changed: catalog_objects, removed: vec![] };
         CatalogView::default().apply(&delta).unwrap()
     }
 

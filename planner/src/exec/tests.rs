@@ -37,7 +37,7 @@ use meridian_proto::{ChunkId, JobId, Refusal, SqlType, TableId};
 
 use super::catalog::{NamedTables, Overlay, StatementCatalog};
 use super::gap_fill::Planner;
-use super::maintenance::Upkeep;
+use super::maintenance::ChunkMaintenance;
 use super::prune::Target;
 use super::prune::tests::view;
 use super::rules::distribute;
@@ -118,7 +118,7 @@ impl FragmentSource for MemorySource {
 }
 
 /// All chunks have 40 rows and 1000 bytes, or 250 bytes when they are compressed.
-impl Upkeep for MemorySource {
+impl ChunkMaintenance for MemorySource {
     fn cluster(&self) -> std::result::Result<&meridian_client::cluster::Cluster, Refusal> {
         Err(Refusal::Unavailable("there is no cluster".to_owned()))
     }
@@ -193,7 +193,7 @@ impl Bench {
             overlay: Arc::new(Overlay::default()),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,
-            upkeep: Arc::clone(&source) as Arc<dyn Upkeep>,
+            maintenance: Arc::clone(&source) as Arc<dyn ChunkMaintenance>,
             database: "meridian".to_owned(),
             search_path: vec!["public".to_owned()],
             is_in_view: false,

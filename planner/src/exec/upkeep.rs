@@ -260,7 +260,7 @@ impl Call {
 
     async fn compress(&self, table: &Table, chunk: &Chunk, if_not_compressed: bool) -> Result<Answer, SqlError> {
         check_enabled(table)?;
-        let maintained = self.catalog.upkeep.maintain(chunk.id, Maintenance::Compress).await?;
+        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Compress).await?;
         if !maintained.changed {
             let message = format!("chunk \"{}\" is already compressed", name_of(table, chunk).name());
             self.tell(DUPLICATE_OBJECT, message, if_not_compressed)?;
@@ -269,7 +269,7 @@ impl Call {
     }
 
     async fn decompress(&self, table: &Table, chunk: &Chunk, if_compressed: bool) -> Result<Answer, SqlError> {
-        let maintained = self.catalog.upkeep.maintain(chunk.id, Maintenance::Decompress).await?;
+        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Decompress).await?;
         if maintained.changed {
             return Ok(chunk_answer(table, chunk));
         }
@@ -280,7 +280,7 @@ impl Call {
 
     async fn recompress(&self, table: &Table, chunk: &Chunk, if_not_compressed: bool) -> Result<Answer, SqlError> {
         check_enabled(table)?;
-        let maintained = self.catalog.upkeep.maintain(chunk.id, Maintenance::Recompress).await?;
+        let maintained = self.catalog.maintenance.maintain(chunk.id, Maintenance::Recompress).await?;
         if !maintained.was_compressed {
             return Err(SqlError::new(RAISE_EXCEPTION, "call compress_chunk instead of recompress_chunk"));
         }
@@ -317,7 +317,7 @@ impl Call {
     async fn relation_size(&self, relation: &str) -> Result<Answer, SqlError> {
         let sizes = match self.catalog.relation(relation) {
             Ok(Relation::Table(table)) => self.catalog.sizes_of(&table).await?,
-            Ok(Relation::Chunk(_, chunk)) => self.catalog.upkeep.sizes(vec![chunk.id]).await?,
+            Ok(Relation::Chunk(_, chunk)) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
             Err(error) => {
                 let objects = StatementObjects::new(self.catalog.clone());
                 let oid = objects.find(CatalogType::Regclass, relation).map_err(|_| error)?;
@@ -331,7 +331,7 @@ impl Call {
     async fn approximate_row_count(&self, relation: &str) -> Result<Answer, SqlError> {
         let sizes = match self.catalog.relation(relation)? {
             Relation::Table(table) => self.catalog.sizes_of(&table).await?,
-            Relation::Chunk(_, chunk) => self.catalog.upkeep.sizes(vec![chunk.id]).await?,
+            Relation::Chunk(_, chunk) => self.catalog.maintenance.sizes(vec![chunk.id]).await?,
         };
         Ok(Answer::Count(sizes.values().map(|sizes| sizes.rows).sum()))
     }
@@ -344,7 +344,7 @@ impl StatementCatalog {
         if chunks.is_empty() {
             return Ok(BTreeMap::new());
         }
-        Ok(self.upkeep.sizes(chunks).await?)
+        Ok(self.maintenance.sizes(chunks).await?)
     }
 }
 

@@ -1,4 +1,4 @@
-//! A plan with holes. It contains nothing of the statement for which it was made: no snapshot, no catalog view, no
+//! A generic plan. It contains nothing of the statement for which it was made: no snapshot, no catalog view, no
 //! locations of chunks, no cancellation token.
 
 use std::collections::BTreeSet;
@@ -20,17 +20,17 @@ use meridian_proto::sqlstate::INTERNAL_ERROR;
 
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::exec::fill::{check_may_be_kept, fill};
-use crate::exec::open_scan::{Filling, OpenCatalog, OpenScanExec};
+use crate::exec::fill::{bind, check_may_be_kept};
+use crate::exec::open_scan::{Bindings, GenericCatalog, GenericScanExec};
 use crate::exec::origins::traced_columns;
 use crate::exec::rules::first_rows::first_rows;
 use crate::exec::rules::push_down::for_shards;
 use crate::outcome::OutputColumn;
 use crate::sql::comparisons::known_type;
-use crate::sql::cut::Cut;
+use crate::sql::cut::Fingerprint;
 use crate::sql::environment::Environment;
 use crate::sql::functions::convert::reads_times;
-use crate::sql::holes::{Hole, Opening, holes_as_functions};
+use crate::sql::holes::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
 use crate::sql::plan::Planning;
 use crate::sql::statement::Name;
 use crate::sql::syntax::parse_query_text;
@@ -43,14 +43,14 @@ const EXPRESSION_BYTES: usize = 256;
 
 /// A statement that looks for its plan.
 pub(crate) struct Asked<'a> {
-    pub cut: &'a Cut,
+    pub fingerprint: &'a Fingerprint,
     pub parameters: &'a [ScalarValue],
     pub environment: &'a Arc<Environment>,
     pub catalog: &'a StatementCatalog,
     pub base: &'a SessionState,
 }
 
-/// The constants and parameters of a text that are holes of its plan.
+/// The constants and parameters of a text that are plan parameters of its plan.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Shape {
     constants: BTreeSet<usize>,
@@ -58,11 +58,11 @@ pub(crate) struct Shape {
 }
 
 impl Shape {
-    pub(crate) fn is_open_constant(&self, index: usize) -> bool {
+    pub(crate) fn is_generic_constant(&self, index: usize) -> bool {
         self.constants.contains(&index)
     }
 
-    pub(crate) fn is_open_parameter(&self, index: usize) -> bool {
+    pub(crate) fn is_generic_parameter(&self, index: usize) -> bool {
         self.parameters.contains(&index)
     }
 }
@@ -86,7 +86,7 @@ impl Tables {
 pub(crate) struct Template {
     tables: Tables,
     columns: Vec<OutputColumn>,
-    holes: Vec<Hole>,
+    plan_parameters: Vec<PlanParameter>,
     /// Optimized logical plan.
     logical: LogicalPlan,
     /// Physical plans, the most recently used one first.
@@ -95,10 +95,10 @@ pub(crate) struct Template {
 }
 
 impl Template {
-    /// Creates a plan with holes. An error means that the plan cannot be cached, not that the statement is wrong.
+    /// Creates a generic plan. An error means that the plan cannot be cached, not that the statement is wrong.
     pub(crate) fn make(asked: &Asked) -> Result<(Shape, Self), SqlError> {
         // Parsed from the query's own text. Within a longer statement, its constants have other positions.
-        let tree = parse_query_text(asked.cut.text())?;
+        let tree = parse_query_text(asked.fingerprint.text())?;
         let mut held = BTreeSet::new();
         // The second attempt keeps constants whose types cannot be found from their texts alone.
         for _ in 0..2 {
@@ -121,20 +121,22 @@ impl Template {
 
     /// The plan for one statement.
     pub(crate) async fn plan(&self, asked: &Asked<'_>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
-        let value = |hole: &Hole| hole.value(asked.cut, asked.parameters, asked.environment);
-        let values = self.holes.iter().map(value).collect::<Result<_, _>>()?;
-        let filling = Filling { values, reader: asked.catalog.reader() };
+        let value = |plan_parameter: &PlanParameter| {
+            plan_parameter.value(asked.fingerprint, asked.parameters, asked.environment)
+        };
+        let values = self.plan_parameters.iter().map(value).collect::<Result<_, _>>()?;
+        let bindings = Bindings { values, reader: asked.catalog.reader() };
         for (index, variant) in self.variants().into_iter().enumerate() {
-            if let Some(plan) = fill(&variant, &filling)? {
+            if let Some(plan) = bind(&variant, &bindings)? {
                 if index > 0 {
                     self.put_first(variant);
                 }
                 return Ok(plan);
             }
         }
-        let filling = Arc::new(filling);
-        let variant = self.variant(asked, &filling).await?;
-        let plan = fill(&variant, &filling)?.ok_or_else(|| not_kept("partitions that change"))?;
+        let bindings = Arc::new(bindings);
+        let variant = self.variant(asked, &bindings).await?;
+        let plan = bind(&variant, &bindings)?.ok_or_else(|| not_kept("partitions that change"))?;
         self.put_first(variant);
         Ok(plan)
     }
@@ -151,10 +153,10 @@ impl Template {
     }
 
     /// Creates a physical plan for the numbers of partitions that this statement has.
-    async fn variant(&self, asked: &Asked<'_>, filling: &Arc<Filling>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
+    async fn variant(&self, asked: &Asked<'_>, bindings: &Arc<Bindings>) -> Result<Arc<dyn ExecutionPlan>, SqlError> {
         let base = asked.base;
         let mut state = base.clone();
-        state.config_mut().set_extension(Arc::clone(filling));
+        state.config_mut().set_extension(Arc::clone(bindings));
         let mut plan = base.query_planner().create_physical_plan(&self.logical, &state).await?;
         // If all rows come from one shard, distributing them over partitions only to merge them again is useless.
         if let [1] = partitions_of_scans(&plan)?[..] {
@@ -177,7 +179,7 @@ impl Template {
 /// Prepares filters directly above scans for shards, since they will move into fragments unchanged.
 fn with_filters_for_shards(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn ExecutionPlan>> {
     let changed = plan.transform_up(|plan| {
-        let is_above_scan = matches!(&plan.children()[..], [child] if child.is::<OpenScanExec>());
+        let is_above_scan = matches!(&plan.children()[..], [child] if child.is::<GenericScanExec>());
         if is_above_scan { for_shards(&plan).map(Transformed::yes) } else { Ok(Transformed::no(plan)) }
     });
     changed.data()
@@ -186,7 +188,7 @@ fn with_filters_for_shards(plan: Arc<dyn ExecutionPlan>) -> Result<Arc<dyn Execu
 fn partitions_of_scans(plan: &Arc<dyn ExecutionPlan>) -> Result<Vec<usize>> {
     let mut partitions = Vec::new();
     plan.apply(|plan| {
-        if plan.is::<OpenScanExec>() {
+        if plan.is::<GenericScanExec>() {
             partitions.push(plan.output_partitioning().partition_count());
         }
         Ok(TreeNodeRecursion::Continue)
@@ -202,32 +204,32 @@ enum Attempt {
 
 fn attempt(asked: &Asked, tree: &ast::Query, held: &BTreeSet<usize>) -> Result<Attempt, SqlError> {
     let mut tree = tree.clone();
-    let opening = Opening::lift(&mut tree, asked.cut, asked.parameters, held)
+    let generic = GenericPlanBuilder::lift(&mut tree, asked.fingerprint, asked.parameters, held)
         .ok_or_else(|| not_kept("constants that are not found again"))?;
     let shape = Shape {
-        constants: opening.open_constants().collect(),
-        parameters: opening.open_parameters().iter().copied().collect(),
+        constants: generic.generic_constants().collect(),
+        parameters: generic.generic_parameters().iter().copied().collect(),
     };
     check_clock_words(asked, &shape)?;
-    let catalog = OpenCatalog::new(asked.catalog);
-    let planning =
-        Planning::new(asked.base, Arc::clone(asked.environment), &catalog).with_holes(&opening, asked.parameters.len());
+    let catalog = GenericCatalog::new(asked.catalog);
+    let planning = Planning::new(asked.base, Arc::clone(asked.environment), &catalog)
+        .with_plan_parameters(&generic, asked.parameters.len());
     let known: Vec<_> = asked.parameters.iter().map(|value| SqlType::of_arrow(&value.data_type())).collect();
-    let opened = opening.finish(planning.query(&tree, &opening.types(&known))?)?;
-    if !opened.unfit.is_empty() {
-        return Ok(Attempt::Unfit(opened.unfit));
+    let generic_plan = generic.finish(planning.query(&tree, &generic.types(&known))?)?;
+    if !generic_plan.unfit.is_empty() {
+        return Ok(Attempt::Unfit(generic_plan.unfit));
     }
-    check_texts(&opened.plan)?;
-    let plan = planning.analyze(opened.plan)?;
+    check_texts(&generic_plan.plan)?;
+    let plan = planning.analyze(generic_plan.plan)?;
     check_times(&plan)?;
     let columns = traced_columns(&plan)?;
-    let logical = holes_as_functions(planning.optimize(plan)?)?;
+    let logical = plan_parameters_as_functions(planning.optimize(plan)?)?;
     drop(planning);
     let size_bytes = size_of_plan(asked, &logical)?;
     let template = Template {
         tables: Tables(catalog.into_found()),
         columns,
-        holes: opened.holes,
+        plan_parameters: generic_plan.plan_parameters,
         logical,
         variants: Mutex::default(),
         size_bytes,
@@ -246,11 +248,11 @@ fn check_clock_words(asked: &Asked, shape: &Shape) -> Result<(), SqlError> {
         let text = text.to_ascii_lowercase();
         ["now", "today", "tomorrow", "yesterday"].iter().any(|word| text.contains(word))
     };
-    let constants = asked.cut.constants().iter().enumerate();
-    let mut held = constants.filter(|(index, constant)| constant.is_text && !shape.is_open_constant(*index));
-    let parameters = asked.parameters.iter().enumerate().filter(|(index, _)| !shape.is_open_parameter(*index));
+    let constants = asked.fingerprint.constants().iter().enumerate();
+    let mut held = constants.filter(|(index, constant)| constant.is_text && !shape.is_generic_constant(*index));
+    let parameters = asked.parameters.iter().enumerate().filter(|(index, _)| !shape.is_generic_parameter(*index));
     let mut texts = parameters.filter_map(|(_, value)| value.try_as_str().flatten().map(str::to_owned));
-    if held.any(|(index, _)| tells_time(asked.cut.written(index))) || texts.any(|text| tells_time(&text)) {
+    if held.any(|(index, _)| tells_time(asked.fingerprint.written(index))) || texts.any(|text| tells_time(&text)) {
         return Err(not_kept("the name of a day"));
     }
     Ok(())
@@ -270,18 +272,18 @@ fn check_times(plan: &LogicalPlan) -> Result<()> {
     Ok(())
 }
 
-/// Refuses text parameters beside other types. A literal there would be read as the other type, but a hole only has its
+/// Refuses text parameters beside other types. A literal there would be read as the other type, but a plan parameter only has its
 /// own type.
 fn check_texts(plan: &LogicalPlan) -> Result<()> {
     plan.apply_nested(|plan| {
         let schema = merge_schema(&plan.inputs());
-        let is_text_hole = |expr: &Expr| {
+        let is_text_plan_parameter = |expr: &Expr| {
             matches!(expr, Expr::Placeholder(placeholder) if placeholder.field.as_ref().is_some_and(|field| {
                 matches!(SqlType::of_field(field), Some(SqlType::Text))
             }))
         };
         let check_pair = |left: &Expr, right: &Expr| {
-            let other = match (is_text_hole(left), is_text_hole(right)) {
+            let other = match (is_text_plan_parameter(left), is_text_plan_parameter(right)) {
                 (false, true) => left,
                 (true, false) => right,
                 _ => return Ok(()),
@@ -322,5 +324,5 @@ fn size_of_plan(asked: &Asked, plan: &LogicalPlan) -> Result<usize> {
         })
     })?;
     let plans = VARIANTS_MAX + 1;
-    Ok(asked.cut.shape().len() * 2 + (operators * OPERATOR_BYTES + expressions * EXPRESSION_BYTES) * plans)
+    Ok(asked.fingerprint.shape().len() * 2 + (operators * OPERATOR_BYTES + expressions * EXPRESSION_BYTES) * plans)
 }

@@ -6,7 +6,7 @@ use datafusion::physical_plan::ExecutionPlan;
 use datafusion::scalar::ScalarValue;
 use meridian_client::cluster::CatalogView;
 use meridian_fragment::TreeWalk;
-use meridian_proto::catalog::{CatalogDelta, Noun, NounKey, Table};
+use meridian_proto::catalog::{CatalogDelta, CatalogObject, CatalogObjectKey, Table};
 use meridian_proto::schema::Column;
 use meridian_proto::{CatalogVersion, ColumnId, SqlType};
 
@@ -25,14 +25,14 @@ enum Way {
     Failed,
 }
 
-fn asked<'a>(bench: &'a Bench, cut: &'a Cut, parameters: &'a [ScalarValue]) -> Asked<'a> {
-    Asked { cut, parameters, environment: &bench.environment, catalog: &bench.catalog, base: &bench.base }
+fn asked<'a>(bench: &'a Bench, fingerprint: &'a Fingerprint, parameters: &'a [ScalarValue]) -> Asked<'a> {
+    Asked { fingerprint, parameters, environment: &bench.environment, catalog: &bench.catalog, base: &bench.base }
 }
 
 /// Runs a statement with the plan cache, as a session does. `None` if the statement must be planned without it.
 fn try_kept(bench: &Bench, plans: &PlanCache, sql: &str) -> (Way, Option<Result<Answer, SqlError>>) {
-    let Some(cut) = Cut::of(sql) else { return (Way::New, None) };
-    let asked = asked(bench, &cut, &[]);
+    let Some(fingerprint) = Fingerprint::of(sql) else { return (Way::New, None) };
+    let asked = asked(bench, &fingerprint, &[]);
     let (way, template, shape) = match plans.find(&asked) {
         Lookup::New => return (Way::New, None),
         Lookup::Kept(template) => (Way::Kept, template, None),
@@ -61,11 +61,11 @@ fn try_kept(bench: &Bench, plans: &PlanCache, sql: &str) -> (Way, Option<Result<
 /// Checks that a plan that was cached for other constants returns the expected result. Every query of the bench is
 /// checked like this.
 pub(crate) fn check_kept(bench: &Bench, sql: &str, expected: &Result<Answer, SqlError>) {
-    let Some(cut) = Cut::of(sql) else { return };
-    let asked = asked(bench, &cut, &[]);
+    let Some(fingerprint) = Fingerprint::of(sql) else { return };
+    let asked = asked(bench, &fingerprint, &[]);
     let Ok((shape, _)) = Template::make(&asked) else { return };
-    let other = with_other_constants(&cut, &shape);
-    let made = Template::make(&Asked { cut: &Cut::of(&other).unwrap(), ..asked });
+    let other = with_other_constants(&fingerprint, &shape);
+    let made = Template::make(&Asked { fingerprint: &Fingerprint::of(&other).unwrap(), ..asked });
     let (other_shape, template) = made.unwrap_or_else(|error| panic!("{other}: {error:?}"));
     assert_eq!(other_shape, shape, "{sql}");
     let Ok(plan) = block_on(template.plan(&asked)) else { return };
@@ -78,8 +78,8 @@ pub(crate) fn check_kept(bench: &Bench, sql: &str, expected: &Result<Answer, Sql
 
 /// Runs a query by a cached plan for parameters of these types.
 pub(crate) fn rows_by_kept_plan(bench: &Bench, sql: &str, parameters: &[ScalarValue]) -> Answer {
-    let cut = Cut::of(sql).unwrap();
-    let asked = asked(bench, &cut, parameters);
+    let fingerprint = Fingerprint::of(sql).unwrap();
+    let asked = asked(bench, &fingerprint, parameters);
     let (_, template) = Template::make(&asked).unwrap();
     let plan = block_on(template.plan(&asked)).unwrap();
     bench.run(template.columns().to_vec(), plan).unwrap()
@@ -89,16 +89,18 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future)
 }
 
-/// Replaces the constants that are holes by others.
-fn with_other_constants(cut: &Cut, shape: &Shape) -> String {
-    let mut text = cut.text().to_owned();
+/// Replaces the constants that are plan parameters by others.
+fn with_other_constants(fingerprint: &Fingerprint, shape: &Shape) -> String {
+    let mut text = fingerprint.text().to_owned();
     for (index, constant) in
-        cut.constants().iter().enumerate().rev().filter(|(index, _)| shape.is_open_constant(*index))
+        fingerprint.constants().iter().enumerate().rev().filter(|(index, _)| shape.is_generic_constant(*index))
     {
-        let other = match Number::of(cut.written(index)) {
+        let other = match Number::of(fingerprint.written(index)) {
             _ if constant.is_text => "'other'".to_owned(),
             Some(Number::Int8) => "8888888888".to_owned(),
-            Some(Number::Numeric(..)) => cut.written(index).replace(|c: char| c.is_ascii_digit() && c != '0', "8"),
+            Some(Number::Numeric(..)) => {
+                fingerprint.written(index).replace(|c: char| c.is_ascii_digit() && c != '0', "8")
+            }
             _ => "8".to_owned(),
         };
         text.replace_range(constant.start..constant.end, &other);
@@ -143,8 +145,8 @@ fn compare(bench: &Bench, plans: &PlanCache, sql: &str) -> Way {
     if let Some(kept) = kept {
         assert_eq!(kept, expected, "{way:?}: {sql}");
     } else if way == Way::Failed && expected.is_ok() {
-        let cut = Cut::of(sql).unwrap();
-        plans.note_failure(&asked(bench, &cut, &[]));
+        let fingerprint = Fingerprint::of(sql).unwrap();
+        plans.note_failure(&asked(bench, &fingerprint, &[]));
     }
     way
 }
@@ -247,7 +249,7 @@ fn numbers_have_the_type_of_their_digits() {
 }
 
 #[test]
-fn texts_that_are_cast_to_times_are_holes() {
+fn texts_that_are_cast_to_times_are_plan_parameters() {
     for pattern in [
         "SELECT count(*) FROM metrics WHERE time > {}::timestamptz",
         "SELECT count(*) FROM metrics WHERE time > timestamp {}",
@@ -305,7 +307,7 @@ fn plans_of_one_statement_alone_are_not_kept() {
 }
 
 #[test]
-fn constants_that_are_no_holes_are_part_of_the_plan() {
+fn constants_that_are_no_plan_parameters_are_part_of_the_plan() {
     let (bench, plans) = (Bench::new(), PlanCache::default());
     for round in 0..5 {
         for (width, limit) in [("1 day", 2), ("6 hours", 3), ("1 day", 3)] {
@@ -343,7 +345,7 @@ fn settings_of_the_session_are_part_of_the_plan() {
 }
 
 /// The catalog after a change of its tables.
-fn after(view: &CatalogView, changed: Vec<Noun>, removed: Vec<NounKey>) -> Arc<CatalogView> {
+fn after(view: &CatalogView, changed: Vec<CatalogObject>, removed: Vec<CatalogObjectKey>) -> Arc<CatalogView> {
     let version = view.version();
     let delta = CatalogDelta { from: version, to: CatalogVersion(version.0 + 1), changed, removed };
     Arc::new(view.apply(&delta).unwrap())
@@ -363,7 +365,7 @@ fn a_plan_holds_as_long_as_its_tables_stay() {
     // New and dropped chunks do not invalidate a plan.
     let view = Arc::clone(&bench.catalog.view);
     let chunk = (**view.chunks().last().unwrap()).clone();
-    bench.catalog.view = after(&view, vec![Noun::Chunk(chunk)], vec![]);
+    bench.catalog.view = after(&view, vec![CatalogObject::Chunk(chunk)], vec![]);
     assert_eq!(compare(&bench, &plans, sql), Way::Kept);
 
     // A new column invalidates the plan.
@@ -378,28 +380,28 @@ fn a_plan_holds_as_long_as_its_tables_stay() {
         default: None,
         modifier: None,
     });
-    bench.catalog.view = after(&bench.catalog.view, vec![Noun::Table(changed)], vec![]);
-    let cut = Cut::of(sql).unwrap();
-    assert!(matches!(plans.find(&asked(&bench, &cut, &[])), Lookup::Worth));
+    bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![]);
+    let fingerprint = Fingerprint::of(sql).unwrap();
+    assert!(matches!(plans.find(&asked(&bench, &fingerprint, &[])), Lookup::Worth));
 
     // So does another table of the same name. Its column has another type, for which the constant has another meaning.
     let mut changed = table(&view, "hosts");
     changed.id.0 += 100;
     changed.schema.columns[1].sql_type = SqlType::Text;
-    let dropped = NounKey::Table(table(&view, "hosts").id);
-    bench.catalog.view = after(&bench.catalog.view, vec![Noun::Table(changed)], vec![dropped]);
-    assert!(matches!(plans.find(&asked(&bench, &cut, &[])), Lookup::Worth));
+    let dropped = CatalogObjectKey::Table(table(&view, "hosts").id);
+    bench.catalog.view = after(&bench.catalog.view, vec![CatalogObject::Table(changed)], vec![dropped]);
+    assert!(matches!(plans.find(&asked(&bench, &fingerprint, &[])), Lookup::Worth));
     assert_eq!(bench.rows(sql).unwrap_err().sqlstate, "42883");
 
-    let dropped = NounKey::Table(table(&bench.catalog.view, "hosts").id);
+    let dropped = CatalogObjectKey::Table(table(&bench.catalog.view, "hosts").id);
     bench.catalog.view = after(&bench.catalog.view, vec![], vec![dropped]);
-    assert!(matches!(plans.find(&asked(&bench, &cut, &[])), Lookup::Worth));
+    assert!(matches!(plans.find(&asked(&bench, &fingerprint, &[])), Lookup::Worth));
     bench.catalog.view = view;
     assert_eq!(compare(&bench, &plans, sql), Way::Kept);
 }
 
 #[test]
-fn parameters_of_prepared_statements_are_holes() {
+fn parameters_of_prepared_statements_are_plan_parameters() {
     let (bench, plans) = (Bench::new(), PlanCache::default());
     let sql = "SELECT count(*) FROM metrics WHERE host = $1 AND v > $2 AND v < $3 + 0 LIMIT $4";
     let run = |host: &str, least: f64, most: i32| {
@@ -409,8 +411,8 @@ fn parameters_of_prepared_statements_are_holes() {
             ScalarValue::Int32(Some(most)),
             ScalarValue::Int64(Some(10)),
         ];
-        let cut = Cut::of(sql).unwrap();
-        let asked = asked(&bench, &cut, &parameters);
+        let fingerprint = Fingerprint::of(sql).unwrap();
+        let asked = asked(&bench, &fingerprint, &parameters);
         let kept = match plans.find(&asked) {
             Lookup::New => return None,
             Lookup::Kept(template) => template,
@@ -427,7 +429,7 @@ fn parameters_of_prepared_statements_are_holes() {
     assert_eq!(run("host_1", 5.0, 70), None);
     assert_eq!(run("host_1", 5.0, 70).as_deref(), Some("64"));
     assert_eq!(run("host_2", 60.0, 70).as_deref(), Some("9"));
-    // Needs another plan, since this parameter is not a hole.
+    // Needs another plan, since this parameter is not a plan parameter.
     assert_eq!(run("host_2", 60.0, 71), None);
     assert_eq!(plans.figures().templates, 1);
 }
@@ -437,8 +439,8 @@ fn what_is_kept_is_bounded() {
     let (bench, plans) = (Bench::new(), PlanCache::default());
     for shape in 0..SHAPES_MAX + 10 {
         let sql = format!("SELECT v AS c{shape} FROM metrics WHERE host = 'a'");
-        let cut = Cut::of(&sql).unwrap();
-        let asked = asked(&bench, &cut, &[]);
+        let fingerprint = Fingerprint::of(&sql).unwrap();
+        let asked = asked(&bench, &fingerprint, &[]);
         if shape < 3 {
             let (shape, template) = Template::make(&asked).unwrap();
             plans.keep(&asked, shape, &Arc::new(template));
@@ -452,7 +454,7 @@ fn what_is_kept_is_bounded() {
     assert!(figures.bytes < 1 << 20, "{figures:?}");
     for number in 0..SEEN_MAX + 10 {
         let sql = format!("SELECT {number} AS once{number}");
-        assert!(matches!(plans.find(&asked(&bench, &Cut::of(&sql).unwrap(), &[])), Lookup::New));
+        assert!(matches!(plans.find(&asked(&bench, &Fingerprint::of(&sql).unwrap(), &[])), Lookup::New));
     }
     let state = plans.read();
     assert_eq!((state.seen.set.len(), state.seen.order.len()), (SEEN_MAX, SEEN_MAX));
@@ -464,12 +466,12 @@ fn the_memory_of_plans_is_bounded() {
     let part = "SELECT v FROM metrics WHERE host = 'a'";
     let sql = |number: usize| format!("{} LIMIT {number}", [part; 40].join(" UNION ALL "));
     let cuts: Vec<_> = (0..90)
-        .map(|number| Cut::of(&sql(1 + number % 10).replacen('v', &format!("v AS v{number}"), 1)).unwrap())
+        .map(|number| Fingerprint::of(&sql(1 + number % 10).replacen('v', &format!("v AS v{number}"), 1)).unwrap())
         .collect();
     let (shape, template) = Template::make(&asked(&bench, &cuts[0], &[])).unwrap();
     let template = Arc::new(template);
-    for cut in &cuts {
-        plans.keep(&asked(&bench, cut, &[]), shape.clone(), &template);
+    for fingerprint in &cuts {
+        plans.keep(&asked(&bench, fingerprint, &[]), shape.clone(), &template);
         let figures = plans.figures();
         assert!(figures.bytes <= BYTES_MAX as u64, "{figures:?}");
     }
@@ -561,9 +563,10 @@ fn statements_with_one_kept_plan_run_side_by_side() {
         "SELECT DISTINCT host FROM metrics WHERE host >= {} UNION SELECT host FROM hosts ORDER BY 1",
     ] {
         let texts = ["'host_1'", "'host_3'", "'host_6'"].map(|host| pattern.replace("{}", host));
-        let cuts = texts.each_ref().map(|text| Cut::of(text).unwrap());
+        let cuts = texts.each_ref().map(|text| Fingerprint::of(text).unwrap());
         let (_, template) = Template::make(&asked(&bench, &cuts[0], &[])).unwrap();
-        let plans = cuts.each_ref().map(|cut| block_on(template.plan(&asked(&bench, cut, &[]))).unwrap());
+        let plans =
+            cuts.each_ref().map(|fingerprint| block_on(template.plan(&asked(&bench, fingerprint, &[]))).unwrap());
         let answers = std::thread::scope(|scope| {
             let run = |plan| scope.spawn(|| bench.run(template.columns().to_vec(), plan));
             plans.map(run).map(|thread| thread.join().unwrap())
@@ -612,8 +615,8 @@ fn parameters_of_other_types_have_other_plans() {
             for value in values {
                 let parameters = [value.clone()];
                 let expected = bench.plan_with(sql, &parameters).and_then(|(columns, plan)| bench.run(columns, plan));
-                let cut = Cut::of(sql).unwrap();
-                let asked = asked(&bench, &cut, &parameters);
+                let fingerprint = Fingerprint::of(sql).unwrap();
+                let asked = asked(&bench, &fingerprint, &parameters);
                 let template = match plans.find(&asked) {
                     Lookup::New => continue,
                     Lookup::Kept(template) => template,
@@ -637,7 +640,7 @@ fn a_statement_that_is_seen_once_is_planned_as_ever() {
     let (bench, plans) = (Bench::new(), PlanCache::default());
     let sql = "SELECT count(*) FROM metrics WHERE v > 5";
     assert_eq!(compare(&bench, &plans, sql), Way::New);
-    assert!(!plans.has_plans_of(&Cut::of(sql).unwrap()));
+    assert!(!plans.has_plans_of(&Fingerprint::of(sql).unwrap()));
     assert_eq!(plans.figures(), PlanCacheFigures { misses: 1, ..PlanCacheFigures::default() });
     compare(&bench, &plans, sql);
     compare(&bench, &plans, sql);

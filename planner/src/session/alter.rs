@@ -13,18 +13,18 @@ use super::ddl::done;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
-use crate::sql::statement::AlterTable;
+use crate::sql::statement::AlterCompression;
 use crate::stream::cancellable;
 
 impl Session {
-    pub(super) async fn alter_table(
+    pub(super) async fn set_compression(
         &mut self,
-        alter: &AlterTable,
+        alter: &AlterCompression,
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("ALTER TABLE")?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         let Some(table) = catalog.resolve(&alter.table) else {
             let missing = alter.table.not_found();
             if !alter.if_exists {

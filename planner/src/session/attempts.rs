@@ -14,7 +14,7 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::transaction::Open;
+use super::transaction::OpenTransaction;
 use crate::error::SqlError;
 use crate::exec::catalog::NamedTables;
 use crate::outcome::Outcome;
@@ -32,7 +32,7 @@ const UNSEEN_WAIT_MAX: Duration = Duration::from_secs(30);
 
 /// How a statement is run.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Manner {
+enum RetryPolicy {
     /// The statement reads no snapshot, or cannot be repeated.
     Once,
     Repeated,
@@ -51,16 +51,18 @@ impl Session {
         if let Some(outcome) = self.continue_run(statement, parameters, cancel).await? {
             return Ok(outcome);
         }
-        match self.manner(statement) {
-            Manner::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
-            manner => Box::pin(self.repeat(manner, statement, parameters, cancel)).await,
+        match self.retry_policy(statement) {
+            RetryPolicy::Once => Box::pin(self.attempt(statement, parameters, cancel)).await,
+            policy => Box::pin(self.repeat(policy, statement, parameters, cancel)).await,
         }
     }
 
-    fn manner(&self, statement: &Statement) -> Manner {
+    fn retry_policy(&self, statement: &Statement) -> RetryPolicy {
         match statement {
-            Statement::Insert(_) if self.acts_on_commit() => Manner::InTransaction,
-            Statement::Explain { statement, .. } if matches!(**statement, Statement::Change(_)) => Manner::Repeated,
+            Statement::Insert(_) if self.acts_on_commit() => RetryPolicy::InTransaction,
+            Statement::Explain { statement, .. } if matches!(**statement, Statement::Change(_)) => {
+                RetryPolicy::Repeated
+            }
             Statement::Query(_)
             | Statement::LockingQuery(_)
             | Statement::Insert(_)
@@ -68,7 +70,7 @@ impl Session {
             | Statement::CopyFrom(_)
             | Statement::CopyTo(_)
             | Statement::LockTables(_)
-            | Statement::AlterTable(_) => Manner::Repeated,
+            | Statement::AlterCompression(_) => RetryPolicy::Repeated,
             Statement::Merge(_)
             | Statement::Steps(_)
             | Statement::Truncate { .. }
@@ -76,24 +78,24 @@ impl Session {
             | Statement::CreateTableAs(_)
             | Statement::Continuous(_)
             | Statement::DropTable { .. }
-            | Statement::ChangeTable(_)
+            | Statement::AlterTable(_)
             | Statement::ChangeSpace(_)
             | Statement::CreateObject(_)
             | Statement::AlterObject(_)
             | Statement::DropObjects(_)
             | Statement::Comment { .. }
-            | Statement::DiscardTemporary => Manner::InTransaction,
-            Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => Manner::InTransaction,
-            Statement::ComputedCall(call) if call.is_repeated => Manner::InTransaction,
-            Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => Manner::InTransaction,
-            Statement::CreateHypertable(call) if call.migrate_data => Manner::InTransaction,
-            _ => Manner::Once,
+            | Statement::DiscardTemporary => RetryPolicy::InTransaction,
+            Statement::Role(role) if matches!(**role, RoleStatement::DropOwned { .. }) => RetryPolicy::InTransaction,
+            Statement::ComputedCall(call) if call.is_repeated => RetryPolicy::InTransaction,
+            Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,
+            Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
+            _ => RetryPolicy::Once,
         }
     }
 
     async fn repeat(
         &mut self,
-        manner: Manner,
+        policy: RetryPolicy,
         statement: &Statement,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
@@ -106,9 +108,9 @@ impl Session {
         loop {
             attempts += 1;
             self.named = NamedTables::default();
-            let mark = self.transaction.as_mut().map(Open::mark);
-            let result = match (manner, &mark) {
-                (Manner::InTransaction, None) => Box::pin(self.run_alone(statement, parameters, cancel)).await,
+            let mark = self.transaction.as_mut().map(OpenTransaction::mark);
+            let result = match (policy, &mark) {
+                (RetryPolicy::InTransaction, None) => Box::pin(self.run_alone(statement, parameters, cancel)).await,
                 _ => Box::pin(self.attempt(statement, parameters, cancel)).await,
             };
             match result {

@@ -35,13 +35,13 @@ use self::pushed::Way;
 use super::Session;
 use super::code::Write;
 use super::constraints::referring;
-use super::keeper::{Keeper, Replaced, has_references};
+use super::keeper::{ConstraintChecker, Replaced, has_references};
 use super::query::{analyse, check_parameters, types_of};
 use super::returning::Written;
 use super::rows::{RowMaker, assign, check_updatable, read_by};
 use super::sink::commit_own;
 use super::statement::{Described, learn_all};
-use super::transaction::Moment;
+use super::transaction::StatementSnapshot;
 use super::write::{learn, literals};
 use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, has_hidden};
@@ -131,7 +131,7 @@ impl Session {
     ) -> Result<Ran, SqlError> {
         let started = Instant::now();
         self.check_may_write(change.tag())?;
-        let (moment, catalog) = self.moment_to_write(&change.target.name, cancel).await?;
+        let (snapshot, catalog) = self.snapshot_to_write(&change.target.name, cancel).await?;
         let asked = self.check_change(change, &catalog, parameters, cancel)?;
         self.begin_write(&catalog, &asked.table, Write::Change(change)).await?;
         let (mut found, mut way) = Box::pin(self.plan_change(&asked)).await?;
@@ -144,8 +144,8 @@ impl Session {
         }
         let plan = shown_plan(&mut found, &way, cancel)?;
         let (row_count, returned) = match way {
-            Ok(pushed) => Box::pin(self.change_on_nodes(&asked, &found, &pushed, moment)).await?,
-            Err(_) => Box::pin(self.change_here(&asked, found, moment)).await?,
+            Ok(pushed) => Box::pin(self.change_on_nodes(&asked, &found, &pushed, snapshot)).await?,
+            Err(_) => Box::pin(self.change_here(&asked, found, snapshot)).await?,
         };
         let outcome = returned.unwrap_or_else(|| Outcome::Done { tag: format!("{} {row_count}", change.tag()) });
         Ok(Ran { outcome, row_count, plan, measured: Measured { planning, execution: started.elapsed() - planning } })
@@ -156,7 +156,7 @@ impl Session {
         &mut self,
         asked: &Asked<'_>,
         found: SearchPlan,
-        mut moment: Moment,
+        mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<Outcome>), SqlError> {
         let Asked { change, ref table, catalog, parameters, cancel } = *asked;
         let mut twins = found.spares_twins.then(Twins::default);
@@ -172,7 +172,7 @@ impl Session {
         let (mut own, mut count, mut outcome) = (None, 0, None);
         while !search.is_done {
             let changed = search.next_portion(if is_whole { usize::MAX } else { PORTION_BYTES }).await?;
-            let Changed { gone, come, written } = self.before_change(table, changed, &mut moment).await?;
+            let Changed { gone, come, written } = self.before_change(table, changed, &mut snapshot).await?;
             if let Some(returning) = &search.plan.returning {
                 let written = Written { table, rows: written, catalog };
                 outcome = Some(self.returned(returning, written, parameters, change.tag(), cancel).await?);
@@ -183,18 +183,18 @@ impl Session {
                 twins_memory.try_resize(twins.memory_bytes())?;
             }
             let is_all = search.is_done && self.transaction.is_none() && twins.is_none();
-            let mut keeper = self.keeper(own.take(), catalog, moment.command, cancel);
+            let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
             let applied = match follows && is_whole {
-                true => Box::pin(keeper.apply(table, gone, come, &moment)).await,
-                false => keeper.replace(table, &gone, &come, &moment, is_all).await,
+                true => Box::pin(checker.apply(table, gone, come, &snapshot)).await,
+                false => checker.replace(table, &gone, &come, &snapshot, is_all).await,
             };
-            own = self.give_back(keeper);
+            own = self.give_back(checker);
             applied?;
         }
         if let Some(twins) = twins.filter(|twins| !twins.is_empty()) {
-            let mut keeper = self.keeper(own.take(), catalog, moment.command, cancel);
-            let spared = Box::pin(spare_twins(&mut keeper, table, twins, &moment)).await;
-            own = self.give_back(keeper);
+            let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
+            let spared = Box::pin(spare_twins(&mut checker, table, twins, &snapshot)).await;
+            own = self.give_back(checker);
             spared?;
         }
         commit_own(own).await?;
@@ -390,18 +390,18 @@ fn picks_by_chance(plan: &LogicalPlan) -> Result<bool, SqlError> {
 
 /// Reads the table again, and writes the twins of changed rows that the statement has not picked.
 async fn spare_twins(
-    keeper: &mut Keeper,
+    checker: &mut ConstraintChecker,
     table: &Arc<Table>,
     mut twins: Twins,
-    moment: &Moment,
+    snapshot: &StatementSnapshot,
 ) -> Result<(), SqlError> {
-    let Some(plan) = rows_like(&keeper.catalog.reader(), table, &[], &[], false)? else { return Ok(()) };
-    let mut batches = start(plan, &keeper.gateway, &keeper.cancel)?;
+    let Some(plan) = rows_like(&checker.catalog.reader(), table, &[], &[], false)? else { return Ok(()) };
+    let mut batches = start(plan, &checker.gateway, &checker.cancel)?;
     while let Some(rows) = batches.try_next().await? {
         let spared = filter_record_batch(&rows, &twins.spared(&hashes_of_rows(table, &rows)?))?;
-        keeper.writes.send(table, spared, moment.stamp()).await?;
+        checker.writes.send(table, spared, snapshot.stamp()).await?;
     }
-    Ok(keeper.writes.settle().await?)
+    Ok(checker.writes.settle().await?)
 }
 
 /// The catalog in which the query finds the hidden columns, too. A deletion names a row by all stored values.

@@ -23,7 +23,7 @@ use crate::sql::statement::{Name, ObjectChange};
 use crate::sql::table_change::{NewType, TableAction, TableChange};
 
 impl Session {
-    pub(super) async fn change_table(
+    pub(super) async fn alter_table(
         &mut self,
         change: &TableChange,
         cancel: &CancellationToken,

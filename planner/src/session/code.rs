@@ -19,4 +19,4 @@ mod define;
 mod define_trigger;
 
 pub(super) use self::state::Code;
-pub(super) use self::triggers::{KeeperCode, Write};
+pub(super) use self::triggers::{CheckerCode, Write};

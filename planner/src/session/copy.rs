@@ -15,7 +15,7 @@ use super::code::Write;
 use super::copy_condition::CopyCondition;
 use super::query::PlannedQuery;
 use super::rows::{RowMaker, positions, why_generated};
-use super::sink::Sink;
+use super::sink::TableWriter;
 use crate::error::SqlError;
 use crate::outcome::{CopyIn, Outcome};
 use crate::sql::plan::Planning;
@@ -23,7 +23,7 @@ use crate::sql::statement::{CopyFrom, CopyTo};
 
 /// State of a COPY FROM STDIN between its batches.
 pub(super) struct CopyState {
-    sink: Sink,
+    writer: TableWriter,
     maker: RowMaker,
 }
 
@@ -31,9 +31,9 @@ impl Session {
     pub(super) async fn copy_from(&mut self, copy: &CopyFrom, cancel: &CancellationToken) -> Result<Outcome, SqlError> {
         self.check_may_write("COPY FROM")?;
         let options = self.copy_options(&copy.options)?;
-        let (moment, catalog) = self.moment_to_write(&copy.table, cancel).await?;
+        let (snapshot, catalog) = self.snapshot_to_write(&copy.table, cancel).await?;
         let table = catalog.target_of_rows(&copy.table)?;
-        self.check_unclaimed(&moment.view)?;
+        self.check_unclaimed(&snapshot.view)?;
         catalog.check_table(&table, Privileges::INSERT)?;
         let mut given = positions(&table, &copy.columns)?;
         given.retain(|position| why_generated(&table, &table.schema.columns[*position], true).is_none());
@@ -55,8 +55,8 @@ impl Session {
         self.begin_write(&catalog, &table, Write::Copy).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
         let name = table.name.clone();
-        let sink = Sink::new(table, moment, None, &catalog, cancel);
-        self.copy = Some(CopyState { sink, maker });
+        let writer = TableWriter::new(table, snapshot, None, &catalog, cancel);
+        self.copy = Some(CopyState { writer, maker });
         Ok(Outcome::CopyIn(CopyIn { table: name, options, columns, modifiers }))
     }
 
@@ -74,7 +74,7 @@ impl Session {
     pub async fn copy_batch(&mut self, batch: RecordBatch) -> Result<(), SqlError> {
         let mut copy = self.copy.take().ok_or_else(no_copy)?;
         let rows = copy.maker.complete(batch.columns(), batch.num_rows());
-        if let Err(error) = async { self.send(&mut copy.sink, rows?).await }.await {
+        if let Err(error) = async { self.send(&mut copy.writer, rows?).await }.await {
             return self.undo_firing().await.and(Err(error));
         }
         self.copy = Some(copy);
@@ -84,7 +84,7 @@ impl Session {
     /// Ends a COPY FROM STDIN. Returns the number of written rows, which the tag `COPY n` shows.
     pub async fn copy_finish(&mut self) -> Result<u64, SqlError> {
         let copy = self.copy.take().ok_or_else(no_copy)?;
-        let finished = self.finish(copy.sink).await;
+        let finished = self.finish(copy.writer).await;
         self.end_statement(finished).await
     }
 

@@ -69,10 +69,10 @@ impl Session {
         };
         let source = InsertSource::Query(Arc::clone(&create.query));
         let insert = Insert { table, columns: Vec::new(), source, conflict: None, returning: None, overrides: false };
-        let mut sink = self.sink_for(&insert, parameters, cancel).await?;
-        sink.catalog = catalog;
-        self.insert_query(&mut sink, &insert, &create.query, &[], parameters).await?;
-        Ok(Outcome::Done { tag: format!("SELECT {}", self.finish(sink).await?) })
+        let mut writer = self.writer_for(&insert, parameters, cancel).await?;
+        writer.catalog = catalog;
+        self.insert_query(&mut writer, &insert, &create.query, &[], parameters).await?;
+        Ok(Outcome::Done { tag: format!("SELECT {}", self.finish(writer).await?) })
     }
 
     /// Returns the table's full name; `None` if it existed. `is_all`: the transaction does nothing else.

@@ -17,7 +17,7 @@ use super::Session;
 use super::columns::schema_of;
 use super::ddl::named_column;
 use super::hypertable::{Seals, check_range_type, interval_of};
-use super::transaction::Moment;
+use super::transaction::StatementSnapshot;
 use super::workspace::path;
 use crate::error::SqlError;
 use crate::outcome::{Outcome, record_field};
@@ -31,8 +31,8 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(call.function)?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         let table = catalog.target(&call.table)?;
         catalog.check_table_owner(&table)?;
         let Some(hypertable) = table.hypertable() else {
@@ -50,7 +50,7 @@ impl Session {
         let mut changed = hypertable.clone();
         changed.declared = hypertable.further_dimensions();
         changed.declare(&[dimension]);
-        match (dimension.division, self.has_rows(&table, &moment, cancel).await?) {
+        match (dimension.division, self.has_rows(&table, &snapshot, cancel).await?) {
             (_, true) if call.added.is_some() => return Err(not_empty(&table)),
             (_, true) => {
                 let (name, slots) = (&table.name, table.space_cells().iter().product::<u32>());
@@ -58,7 +58,7 @@ impl Session {
                     format!("hypertable \"{name}\" has rows and keeps its {slots} slots, also for new chunks");
                 self.notice("NOTICE", SUCCESSFUL_COMPLETION, message);
             }
-            (Division::Partitions(_), false) => self.change_slots(&table, &changed.declared, &moment, cancel).await?,
+            (Division::Partitions(_), false) => self.change_slots(&table, &changed.declared, &snapshot, cancel).await?,
             (Division::Interval(_), false) => self.add_range(&table, dimension.column, cancel).await?,
         }
         changed.declared.retain(|dimension| !hypertable.declared.contains(dimension));
@@ -71,7 +71,7 @@ impl Session {
         &mut self,
         table: &Table,
         dimensions: &[Dimension],
-        moment: &Moment,
+        snapshot: &StatementSnapshot,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
         let hashed = |of: &Dimension| match of.division {
@@ -84,7 +84,7 @@ impl Session {
             return self.keep(command(table, change, vec![]));
         }
         let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);
-        self.propose_sealed(table, sealed, || not_empty(table), moment.version, cancel).await.map(drop)
+        self.propose_sealed(table, sealed, || not_empty(table), snapshot.version, cancel).await.map(drop)
     }
 
     /// Forbids NULL in the column of a new range dimension, as TimescaleDB does.
@@ -112,10 +112,10 @@ impl Session {
     pub(super) async fn has_rows(
         &mut self,
         table: &Table,
-        moment: &Moment,
+        snapshot: &StatementSnapshot,
         cancel: &CancellationToken,
     ) -> Result<bool, SqlError> {
-        if moment.view.chunks_of(table.id).next().is_none() {
+        if snapshot.view.chunks_of(table.id).next().is_none() {
             return Ok(false);
         }
         Ok(self.rows_of(&format!("SELECT 1 FROM {} LIMIT 1", path(table)), cancel).await?.num_rows() > 0)

@@ -10,7 +10,7 @@ use meridian_proto::{ChunkId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::transaction::Open;
+use super::transaction::OpenTransaction;
 use crate::error::SqlError;
 use crate::exec::catalog::DroppedChunk;
 use crate::sql::statement::Statement;
@@ -51,8 +51,8 @@ impl Session {
         for chunk in &chunks {
             cancellable(cancel, writes.lock_all(*chunk, None, wait)).await?;
         }
-        let stamp = self.moment(cancel).await?.stamp();
-        let Open { writes, overlay, .. } = self.open_mut()?;
+        let stamp = self.statement_snapshot(cancel).await?.stamp();
+        let OpenTransaction { writes, overlay, .. } = self.open_mut()?;
         let writes = writes.get_or_insert_with(|| gateway.begin(pid));
         writes.empty_chunks(&table, &chunks, stamp).await?;
         let emptied =
@@ -69,7 +69,7 @@ impl Session {
     }
 }
 
-impl Open {
+impl OpenTransaction {
     pub(super) fn hide_chunks(&mut self, table: TableId, chunks: Vec<ChunkId>) {
         for chunk in chunks {
             let hidden = DroppedChunk { table, is_hidden: true, pieces: self.pieces_of(chunk) };

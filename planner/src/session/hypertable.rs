@@ -86,8 +86,8 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(call.function)?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         let table = catalog.target(&call.table)?;
         catalog.check_table_owner(&table)?;
         if let Some(hypertable) = table.hypertable() {
@@ -100,7 +100,7 @@ impl Session {
         }
         let command = command_of(call, &table, self.settings().replication_factor())?;
         let mut partitioned = partitioned(&table, &command, &catalog)?;
-        let has_rows = self.has_rows(&table, &moment, cancel).await?;
+        let has_rows = self.has_rows(&table, &snapshot, cancel).await?;
         if has_rows && !call.migrate_data {
             return Err(not_empty(&table.name));
         }
@@ -119,7 +119,7 @@ impl Session {
             self.open_mut()?.overlay.altered.insert(table.id, Arc::new(partitioned));
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
             let highest =
-                moment.view.tables().filter_map(|table| table.hypertable().map(|hypertable| hypertable.id)).max();
+                snapshot.view.tables().filter_map(|table| table.hypertable().map(|hypertable| hypertable.id)).max();
             let kept = self.open_mut()?.ddl.iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
             return answer(call, &table, highest.unwrap_or(0) + kept as u32, true);
         }

@@ -11,7 +11,7 @@ use meridian_proto::sqlstate::{DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANC
 use tokio_util::sync::CancellationToken;
 
 use super::rows::RowMaker;
-use super::sink::Sink;
+use super::sink::TableWriter;
 use super::write::given_by_values;
 use super::{Prepared, Session};
 use crate::error::SqlError;
@@ -58,44 +58,45 @@ impl Session {
         width: usize,
         cancel: &CancellationToken,
     ) -> Result<Option<Vec<usize>>, SqlError> {
-        let mut sink = self.sink_for(insert, &[], cancel).await?;
+        let mut writer = self.writer_for(insert, &[], cancel).await?;
         // Within one statement a row may refer to a later row.
-        if !sink.is_guarded() || sink.needs_own_rows() || sink.catalog.runs_code(sink.table.id, values) {
+        if !writer.is_guarded() || writer.needs_own_rows() || writer.catalog.runs_code(writer.table.id, values) {
             return Ok(None);
         }
-        let given = given_by_values(&sink.table, insert, values)?;
-        let maker = RowMaker::new(Arc::clone(&sink.table), given, &self.planning(&sink.catalog), &self.gateway.base)?;
-        let rows = self.rows_of_batch(&sink, &maker, values, parameters, width).await?;
-        self.hold(&mut sink, rows).await?;
-        let counts = sink
+        let given = given_by_values(&writer.table, insert, values)?;
+        let maker =
+            RowMaker::new(Arc::clone(&writer.table), given, &self.planning(&writer.catalog), &self.gateway.base)?;
+        let rows = self.rows_of_batch(&writer, &maker, values, parameters, width).await?;
+        self.hold(&mut writer, rows).await?;
+        let counts = writer
             .is_written
             .chunks(values.rows)
             .map(|rows| rows.iter().filter(|is_written| **is_written).count())
             .collect();
-        self.finish(sink).await?;
+        self.finish(writer).await?;
         Ok(Some(counts))
     }
 
     async fn rows_of_batch(
         &self,
-        sink: &Sink,
+        writer: &TableWriter,
         maker: &RowMaker,
         values: &Values,
         parameters: &[ScalarValue],
         width: usize,
     ) -> Result<RecordBatch, SqlError> {
         let is_plain = maker.given.iter().enumerate().all(|(index, position)| {
-            (0..values.rows).all(|row| values.is_plain(row, index, &sink.table.schema.columns[*position].sql_type))
+            (0..values.rows).all(|row| values.is_plain(row, index, &writer.table.schema.columns[*position].sql_type))
         });
         if is_plain {
             let all = values.repeated(parameters.len() / width, width);
-            return self.rows_of_values(sink, maker, &all, 0..all.rows, parameters).await;
+            return self.rows_of_values(writer, maker, &all, 0..all.rows, parameters).await;
         }
         let mut batches = Vec::new();
         for parameters in parameters.chunks(width) {
-            batches.push(self.rows_of_values(sink, maker, values, 0..values.rows, parameters).await?);
+            batches.push(self.rows_of_values(writer, maker, values, 0..values.rows, parameters).await?);
         }
-        Ok(concat_batches(&sink.table.schema.arrow(), &batches)?)
+        Ok(concat_batches(&writer.table.schema.arrow(), &batches)?)
     }
 }
 

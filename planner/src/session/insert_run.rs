@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::bound_rows::{BadParameter, Bound, BoundRows};
 use super::rows::RowMaker;
-use super::sink::Sink;
+use super::sink::TableWriter;
 use super::transaction::meta_deadline;
 use super::write::given_by_values;
 use super::{Prepared, Session};
@@ -32,7 +32,7 @@ const STATEMENT_ROWS_MAX: usize = 4096;
 
 pub(super) struct InsertRun {
     first: Arc<Insert>,
-    sink: Sink,
+    writer: TableWriter,
     maker: RowMaker,
     format: Format,
     /// The newest rows, if they were read straight from their parameters. `None` if rows need further checks.
@@ -58,29 +58,29 @@ impl Session {
         &mut self,
         insert: &Arc<Insert>,
         values: &Values,
-        mut sink: Sink,
+        mut writer: TableWriter,
         maker: RowMaker,
         parameters: &[ScalarValue],
     ) -> Result<Outcome, SqlError> {
-        let batch = self.rows_of_values(&sink, &maker, values, 0..values.rows, parameters).await?;
-        let mut keeper = self.keeper(None, &sink.catalog, sink.moment.command, &sink.cancel);
-        let announced = keeper.announce(&sink.table, &batch).await;
-        self.give_back(keeper);
+        let batch = self.rows_of_values(&writer, &maker, values, 0..values.rows, parameters).await?;
+        let mut checker = self.checker(None, &writer.catalog, writer.snapshot.command, &writer.cancel);
+        let announced = checker.announce(&writer.table, &batch).await;
+        self.give_back(checker);
         announced?;
         // The lock may have waited for a schema change. Only this statement could still be repeated.
         let (.., view) = self.gateway.transactions.snapshot(meta_deadline()).await?;
-        if view.stored_table(sink.table.id).is_none_or(|now| now.schema.version != sink.table.schema.version) {
-            return Err(Refusal::Conflict(format!("table \"{}\" was changed", sink.table.name)).into());
+        if view.stored_table(writer.table.id).is_none_or(|now| now.schema.version != writer.table.schema.version) {
+            return Err(Refusal::Conflict(format!("table \"{}\" was changed", writer.table.name)).into());
         }
         let held_bytes = batch.get_array_memory_size();
-        self.hold(&mut sink, batch).await?;
-        let outcome = self.inserted(&mut sink, insert, parameters).await?;
+        self.hold(&mut writer, batch).await?;
+        let outcome = self.inserted(&mut writer, insert, parameters).await?;
         let is_free = maker.refuses_only_nulls()
-            && !sink.is_guarded()
-            && sink.returned.is_none()
-            && sink.table.generated.is_empty();
+            && !writer.is_guarded()
+            && writer.returned.is_none()
+            && writer.table.generated.is_empty();
         let bound = is_free.then(BoundRows::default);
-        let run = InsertRun { first: Arc::clone(insert), sink, maker, format: self.format(), bound, held_bytes };
+        let run = InsertRun { first: Arc::clone(insert), writer, maker, format: self.format(), bound, held_bytes };
         self.open_mut()?.run = Some(Box::new(run));
         Ok(outcome)
     }
@@ -156,32 +156,32 @@ impl Session {
     ) -> Result<Outcome, SqlError> {
         if run.held_bytes >= HELD_BYTES_MAX {
             run.gather()?;
-            Box::pin(self.send_held(&mut run.sink, false)).await?;
+            Box::pin(self.send_held(&mut run.writer, false)).await?;
             run.held_bytes = 0;
         }
-        if !run.sink.table.generated.is_empty() {
-            given_by_values(&run.sink.table, insert, values)?;
+        if !run.writer.table.generated.is_empty() {
+            given_by_values(&run.writer.table, insert, values)?;
         }
         run.gather()?;
-        run.sink.cancel = cancel.clone();
-        let batch = self.rows_of_values(&run.sink, &run.maker, values, 0..values.rows, parameters).await?;
+        run.writer.cancel = cancel.clone();
+        let batch = self.rows_of_values(&run.writer, &run.maker, values, 0..values.rows, parameters).await?;
         run.held_bytes += batch.get_array_memory_size();
-        self.hold(&mut run.sink, batch).await?;
-        self.inserted(&mut run.sink, insert, parameters).await
+        self.hold(&mut run.writer, batch).await?;
+        self.inserted(&mut run.writer, insert, parameters).await
     }
 
     /// Sends the rows of the run, and waits until they are stored. `is_last`: the commit of rows alone follows.
     pub(super) async fn end_run(&mut self, is_last: bool) -> Result<(), SqlError> {
         let Some(mut run) = self.transaction.as_mut().and_then(|open| open.run.take()) else { return Ok(()) };
         run.gather()?;
-        self.send_held(&mut run.sink, is_last).await?;
-        self.finish(run.sink).await.map(drop)
+        self.send_held(&mut run.writer, is_last).await?;
+        self.finish(run.writer).await.map(drop)
     }
 }
 
 impl InsertRun {
     fn fits(&self, insert: &Arc<Insert>, values: &Values, view: &CatalogView) -> bool {
-        if self.sink.catalog.calls_code(values) {
+        if self.writer.catalog.calls_code(values) {
             return false;
         }
         let shape =
@@ -192,14 +192,14 @@ impl InsertRun {
                 && values.width == self.maker.given.len()
                 && shape(insert) == shape(&self.first)
         };
-        (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.sink.moment.view)
+        (Arc::ptr_eq(insert, &self.first) || is_alike()) && view.has_definitions_of(&self.writer.snapshot.view)
     }
 
     /// Turns the bound rows into a held batch.
     fn gather(&mut self) -> Result<(), SqlError> {
         let columns = self.bound.as_mut().map(BoundRows::take).unwrap_or_default();
         if let Some(first) = columns.first() {
-            self.sink.held.push(self.maker.complete(&columns, first.len())?);
+            self.writer.held.push(self.maker.complete(&columns, first.len())?);
         }
         Ok(())
     }

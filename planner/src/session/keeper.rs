@@ -27,9 +27,9 @@ pub(super) use self::replaced::Replaced;
 use self::unique::RowKeys;
 pub(super) use self::upsert::{Upsert, learn_types};
 use super::Session;
-use super::code::KeeperCode;
+use super::code::CheckerCode;
 use super::constraints::keys_of;
-use super::transaction::{Moment, meta_deadline};
+use super::transaction::{StatementSnapshot, meta_deadline};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
@@ -39,7 +39,7 @@ use crate::outcome::RowStream;
 use crate::sql::environment::Environment;
 use crate::stream::{cancellable, start};
 
-pub(super) struct Keeper {
+pub(super) struct ConstraintChecker {
     pub gateway: Arc<GatewayContext>,
     /// Catalog of the statement.
     pub catalog: StatementCatalog,
@@ -59,31 +59,31 @@ pub(super) struct Keeper {
     pub deferral: Option<Deferral>,
     /// `None` unless the statement has several parts.
     replaced: Option<Replaced>,
-    pub code: KeeperCode,
+    pub code: CheckerCode,
 }
 
 /// A snapshot taken after locks were acquired, with its catalog.
 pub(super) struct Now {
-    pub moment: Moment,
+    pub snapshot: StatementSnapshot,
     pub catalog: StatementCatalog,
 }
 
 impl Session {
-    /// Creates a keeper with the writes of the open transaction, or with `own`. The caller must pass it to
+    /// Creates a checker with the writes of the open transaction, or with `own`. The caller must pass it to
     /// [`Session::give_back`].
-    pub(super) fn keeper(
+    pub(super) fn checker(
         &mut self,
         own: Option<Transaction>,
         catalog: &StatementCatalog,
         command: CommandId,
         cancel: &CancellationToken,
-    ) -> Keeper {
+    ) -> ConstraintChecker {
         let writes = match &mut self.transaction {
             Some(open) => open.writes.take(),
             None => own,
         };
         let wait = self.lock_wait();
-        Keeper {
+        ConstraintChecker {
             writes: writes.unwrap_or_else(|| self.gateway.begin(self.pid)),
             gateway: Arc::clone(&self.gateway),
             catalog: catalog.unchecked(),
@@ -97,37 +97,37 @@ impl Session {
             replaced: self.transaction.as_mut().and_then(|open| open.replaced.take()),
             deferral: self.transaction.as_mut().map(|open| std::mem::take(&mut open.deferral)),
             // Last, since it takes the rest of the transaction.
-            code: self.keeper_code(),
+            code: self.checker_code(),
         }
     }
 
     /// Returns the writes to the open transaction. Without one they are returned to the caller.
-    pub(super) fn give_back(&mut self, keeper: Keeper) -> Option<Transaction> {
-        self.take_keeper_code(keeper.code);
-        let Some(open) = &mut self.transaction else { return Some(keeper.writes) };
-        open.writes = Some(keeper.writes);
-        open.replaced = keeper.replaced;
-        open.deferral = keeper.deferral.unwrap_or_default();
-        open.command = open.command.max(keeper.command.0 + 1);
+    pub(super) fn give_back(&mut self, checker: ConstraintChecker) -> Option<Transaction> {
+        self.take_checker_code(checker.code);
+        let Some(open) = &mut self.transaction else { return Some(checker.writes) };
+        open.writes = Some(checker.writes);
+        open.replaced = checker.replaced;
+        open.deferral = checker.deferral.unwrap_or_default();
+        open.command = open.command.max(checker.command.0 + 1);
         None
     }
 }
 
-impl Keeper {
+impl ConstraintChecker {
     pub(super) async fn now(&self) -> Result<Now, SqlError> {
         let cluster = &self.gateway.cluster;
         let (snapshot, version) = cancellable(&self.cancel, cluster.meta.timestamp(meta_deadline())).await?;
         let view = cancellable(&self.cancel, cluster.catalog.wait_for(version, meta_deadline())).await?;
-        Ok(self.at(Moment { snapshot, version, view, command: self.command, unseen: self.command }))
+        Ok(self.at(StatementSnapshot { ts: snapshot, version, view, command: self.command, unseen: self.command }))
     }
 
-    fn at(&self, moment: Moment) -> Now {
-        let (cluster, snapshot, version) = (&self.gateway.cluster, moment.snapshot, moment.version);
+    fn at(&self, snapshot: StatementSnapshot) -> Now {
+        let (cluster, ts, version) = (&self.gateway.cluster, snapshot.ts, snapshot.version);
         let own = Some((self.writes.id(), self.command));
-        let stamp = ReadStamp { snapshot, version, own, query: self.gateway.next_query() };
+        let stamp = ReadStamp { snapshot: ts, version, own, query: self.gateway.next_query() };
         let source = Arc::new(ClusterSource { cluster: cluster.clone(), stamp });
-        let catalog = StatementCatalog { view: Arc::clone(&moment.view), source, ..self.catalog.clone() };
-        Now { moment, catalog }
+        let catalog = StatementCatalog { view: Arc::clone(&snapshot.view), source, ..self.catalog.clone() };
+        Now { snapshot, catalog }
     }
 
     /// Rows of a table that may have these values in the columns at `positions`. Without values, all rows. `is_narrow`:
@@ -185,25 +185,25 @@ impl Keeper {
         Ok(())
     }
 
-    /// Locks rows as `moment` saw them. Fails with `Conflict` if one was changed since. Returns false if another
+    /// Locks rows as `snapshot` saw them. Fails with `Conflict` if one was changed since. Returns false if another
     /// transaction has locked one and this one does not wait.
     pub(super) async fn lock_rows(
         &mut self,
         table: &Arc<Table>,
         rows: &RecordBatch,
-        moment: &Moment,
+        snapshot: &StatementSnapshot,
     ) -> Result<bool, SqlError> {
         if rows.num_rows() == 0 {
             return Ok(true);
         }
-        let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, rows, moment.version)).await?;
+        let mut parts = cancellable(&self.cancel, self.writes.by_chunk(table, rows, snapshot.version)).await?;
         parts.sort_by_key(|(chunk, _)| *chunk);
         for (chunk, part) in parts {
             let mut lock = rows_to_lock(table, &part)?;
             if self.is_shared {
                 lock.shared = std::mem::take(&mut lock.exclusive);
             }
-            if !cancellable(&self.cancel, self.writes.lock(chunk, lock, moment.snapshot, self.wait)).await? {
+            if !cancellable(&self.cancel, self.writes.lock(chunk, lock, snapshot.ts, self.wait)).await? {
                 return Ok(false);
             }
         }

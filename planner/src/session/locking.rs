@@ -18,10 +18,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::change::whole_rows;
-use super::keeper::Keeper;
+use super::keeper::ConstraintChecker;
 use super::query::PlannedQuery;
 use super::sink::commit_own;
-use super::transaction::Moment;
+use super::transaction::StatementSnapshot;
 use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, has_hidden};
 use crate::outcome::Outcome;
@@ -34,7 +34,7 @@ struct Candidates {
     /// Number of the client's columns.
     width: usize,
     tables: Vec<Arc<Table>>,
-    moment: Moment,
+    snapshot: StatementSnapshot,
 }
 
 impl Session {
@@ -45,8 +45,8 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("SELECT FOR UPDATE")?;
-        let moment = self.moment_to_lock_rows(query, cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.snapshot_to_lock_rows(query, cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         let mut locked = Vec::new();
         for target in &query.targets {
             let table = catalog.target(&target.name)?;
@@ -63,18 +63,18 @@ impl Session {
         let (offset, limit) = self.window(query, &catalog, parameters, cancel).await?;
         let schema = plan.schema();
         let (rows, memory) = collect(start(plan, &self.gateway, cancel)?, &schema, &self.gateway).await?;
-        let candidates = Candidates { rows, width, tables, moment };
+        let candidates = Candidates { rows, width, tables, snapshot };
         let skips_changed = !self.keeps_snapshot();
-        let mut keeper = self.keeper(None, &catalog, candidates.moment.command, cancel);
-        keeper.is_shared = query.is_shared;
+        let mut checker = self.checker(None, &catalog, candidates.snapshot.command, cancel);
+        checker.is_shared = query.is_shared;
         if query.wait != RowWait::Wait {
-            keeper.wait = LockWait::No;
+            checker.wait = LockWait::No;
         }
         let kept = match query.wait {
-            RowWait::Skip => candidates.lock_free(&mut keeper, offset, limit, skips_changed).await,
-            RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut keeper).await,
+            RowWait::Skip => candidates.lock_free(&mut checker, offset, limit, skips_changed).await,
+            RowWait::Wait | RowWait::Fail => candidates.lock_all(&mut checker).await,
         };
-        commit_own(self.give_back(keeper)).await?;
+        commit_own(self.give_back(checker)).await?;
         let rows = kept?.project(&(0..width).collect::<Vec<_>>())?;
         columns.truncate(width);
         Ok(Outcome::Rows { columns, schema: rows.schema(), rows: ready_within(rows, memory), tag: "SELECT" })
@@ -105,8 +105,8 @@ impl Session {
 }
 
 impl Candidates {
-    async fn lock_all(&self, keeper: &mut Keeper) -> Result<RecordBatch, SqlError> {
-        match self.lock(keeper, &self.rows).await? {
+    async fn lock_all(&self, checker: &mut ConstraintChecker) -> Result<RecordBatch, SqlError> {
+        match self.lock(checker, &self.rows).await? {
             None => Ok(self.rows.clone()),
             Some(table) => Err(SqlError::new(
                 LOCK_NOT_AVAILABLE,
@@ -118,7 +118,7 @@ impl Candidates {
     /// Locks the first rows that no other transaction has locked.
     async fn lock_free(
         &self,
-        keeper: &mut Keeper,
+        checker: &mut ConstraintChecker,
         offset: usize,
         limit: usize,
         skips_changed: bool,
@@ -128,7 +128,7 @@ impl Candidates {
             if kept.len() >= offset.saturating_add(limit) {
                 break;
             }
-            match self.lock(keeper, &self.rows.slice(row, 1)).await {
+            match self.lock(checker, &self.rows.slice(row, 1)).await {
                 Ok(None) => kept.push(row as u64),
                 Ok(Some(_)) => {}
                 Err(error) if error.sqlstate == SERIALIZATION_FAILURE && skips_changed => {}
@@ -139,7 +139,7 @@ impl Candidates {
     }
 
     /// Locks rows in all tables. Returns the table in which another transaction's lock is in the way.
-    async fn lock(&self, keeper: &mut Keeper, rows: &RecordBatch) -> Result<Option<&Table>, SqlError> {
+    async fn lock(&self, checker: &mut ConstraintChecker, rows: &RecordBatch) -> Result<Option<&Table>, SqlError> {
         let mut rest = &rows.columns()[self.width..];
         for table in &self.tables {
             let (own, behind) = rest.split_at(table.schema.columns.len());
@@ -150,7 +150,7 @@ impl Candidates {
                     "FOR UPDATE cannot be applied to the nullable side of an outer join",
                 ));
             }
-            if !keeper.lock_rows(table, &whole_rows(table, own.to_vec(), rows.num_rows())?, &self.moment).await? {
+            if !checker.lock_rows(table, &whole_rows(table, own.to_vec(), rows.num_rows())?, &self.snapshot).await? {
                 return Ok(Some(table));
             }
         }

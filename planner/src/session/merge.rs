@@ -12,7 +12,7 @@ use super::Session;
 use super::change::hashes_of_rows;
 use super::code::Write;
 use super::statement::{Described, learn_all, or_texts};
-use super::transaction::Moment;
+use super::transaction::StatementSnapshot;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
@@ -38,15 +38,15 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write("MERGE")?;
-        let (moment, _) = self.moment_to_write(&merge.table, cancel).await?;
-        let mut count = self.merge_matched(merge, &moment, parameters, cancel).await?;
+        let (snapshot, _) = self.snapshot_to_write(&merge.table, cancel).await?;
+        let mut count = self.merge_matched(merge, &snapshot, parameters, cancel).await?;
         for (insert, defaults) in &merge.unmatched {
             let InsertSource::Query(query) = &insert.source else { continue };
-            let mut sink = self.sink_for(insert, parameters, cancel).await?;
-            sink.catalog = self.statement_catalog(&moment);
-            self.begin_write(&sink.catalog, &sink.table, Write::Insert(insert)).await?;
-            self.insert_query(&mut sink, insert, query, defaults, parameters).await?;
-            count += self.finish(sink).await?;
+            let mut writer = self.writer_for(insert, parameters, cancel).await?;
+            writer.catalog = self.statement_catalog(&snapshot);
+            self.begin_write(&writer.catalog, &writer.table, Write::Insert(insert)).await?;
+            self.insert_query(&mut writer, insert, query, defaults, parameters).await?;
+            count += self.finish(writer).await?;
         }
         Ok(Outcome::Done { tag: format!("MERGE {count}") })
     }
@@ -54,12 +54,12 @@ impl Session {
     async fn merge_matched(
         &mut self,
         merge: &Merge,
-        moment: &Moment,
+        snapshot: &StatementSnapshot,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<u64, SqlError> {
-        let catalog = self.statement_catalog(moment);
-        let moment = &mut moment.clone();
+        let catalog = self.statement_catalog(snapshot);
+        let snapshot = &mut snapshot.clone();
         let table = catalog.target(&merge.table)?;
         let (mut deleted, mut updated, mut affected) = (Vec::new(), Vec::new(), HashSet::new());
         for change in &merge.matched {
@@ -72,10 +72,10 @@ impl Session {
                     .with_hint("Ensure that not more than one source row matches any one target row."));
             }
             affected.extend(hashes);
-            let changed = self.before_change(&table, changed, moment).await?;
+            let changed = self.before_change(&table, changed, snapshot).await?;
             if change.values.is_some() { updated.push(changed) } else { deleted.push(changed) }
         }
-        let (schema, mut command, mut count) = (table.schema.arrow(), moment.command, 0);
+        let (schema, mut command, mut count) = (table.schema.arrow(), snapshot.command, 0);
         for parts in [deleted, updated] {
             let mut gone = concat_batches(&schema, parts.iter().map(|part| &part.gone))?;
             let mut come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
@@ -85,10 +85,10 @@ impl Session {
                 let kept = replaced.untouched(&table, &gone)?;
                 (gone, come) = (filter_record_batch(&gone, &kept)?, filter_record_batch(&come, &kept)?);
             }
-            let mut keeper = self.keeper(None, &catalog, command, cancel);
-            let applied = keeper.apply(&table, gone, come, moment).await;
-            command = keeper.command;
-            self.give_back(keeper);
+            let mut checker = self.checker(None, &catalog, command, cancel);
+            let applied = checker.apply(&table, gone, come, snapshot).await;
+            command = checker.command;
+            self.give_back(checker);
             applied?;
         }
         Ok(count)

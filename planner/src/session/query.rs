@@ -19,13 +19,13 @@ use super::Session;
 use super::columns::text_column;
 use super::parameter::texts;
 use super::temporary::Temporary;
-use super::transaction::{Moment, meta_deadline};
+use super::transaction::{StatementSnapshot, meta_deadline};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::catalog::{Overlay, StatementCatalog};
 use crate::exec::explain::{Measured, explain_json, explain_text};
 use crate::exec::heavy::stoppable;
-use crate::exec::open_scan::OpenCatalog;
+use crate::exec::open_scan::GenericCatalog;
 use crate::exec::origins::traced_columns;
 use crate::exec::rules::distribute;
 use crate::exec::source::{ClusterSource, FragmentSource, ReadStamp};
@@ -68,9 +68,9 @@ impl Session {
         })
     }
 
-    /// The catalog of a statement that reads at `moment`.
-    pub(super) fn statement_catalog(&self, moment: &Moment) -> StatementCatalog {
-        self.catalog_of(Arc::clone(&moment.view), self.read_stamp(moment))
+    /// The catalog of a statement that reads at `snapshot`.
+    pub(super) fn statement_catalog(&self, snapshot: &StatementSnapshot) -> StatementCatalog {
+        self.catalog_of(Arc::clone(&snapshot.view), self.read_stamp(snapshot))
     }
 
     fn catalog_of(&self, view: Arc<CatalogView>, stamp: ReadStamp) -> StatementCatalog {
@@ -89,7 +89,7 @@ impl Session {
             overlay: Arc::new(overlay),
             source: Arc::clone(&source) as Arc<dyn FragmentSource>,
             is_system_name,
-            upkeep: source,
+            maintenance: source,
             database: self.database.clone(),
             search_path,
             is_in_view: false,
@@ -130,21 +130,21 @@ impl Session {
         known: &[Option<SqlType>],
     ) -> Result<(Vec<SqlType>, Vec<OutputColumn>), SqlError> {
         let catalog = self.describing_catalog(false).await?;
-        let cut = query.cut().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
-        let Some(cut) = cut else { return self.describe_query(query.tree()?.as_ref(), known).await };
+        let fingerprint = query.fingerprint().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
+        let Some(fingerprint) = fingerprint else { return self.describe_query(query.tree()?.as_ref(), known).await };
         let (environment, plans) = (self.environment(), &self.gateway.plans);
-        if let Some(kept) = plans.find_description(cut, known, &environment, &catalog) {
+        if let Some(kept) = plans.find_description(fingerprint, known, &environment, &catalog) {
             return Ok((kept.parameters.clone(), kept.columns.clone()));
         }
         let tree = query.tree()?;
-        if plans.has_plans_of(cut) {
-            let open = OpenCatalog::new(&catalog);
+        if plans.has_plans_of(fingerprint) {
+            let open = GenericCatalog::new(&catalog);
             let planning = Planning::new(&self.gateway.base, Arc::clone(&environment), &open);
             if let Ok((parameters, columns)) = analyse(&planning, &tree, known) {
                 drop(planning);
                 let tables = Tables(open.into_found());
                 let description = Description { tables, parameters: parameters.clone(), columns: columns.clone() };
-                plans.keep_description(cut, known, &environment, &catalog, description);
+                plans.keep_description(fingerprint, known, &environment, &catalog, description);
                 return Ok((parameters, columns));
             }
         }
@@ -188,10 +188,10 @@ impl Session {
         Planning::new(&self.gateway.base, self.environment(), catalog)
     }
 
-    /// The catalog at a new moment.
+    /// The catalog at a new snapshot.
     pub(super) async fn catalog_now(&mut self, cancel: &CancellationToken) -> Result<StatementCatalog, SqlError> {
-        let moment = self.moment(cancel).await?;
-        Ok(self.statement_catalog(&moment))
+        let snapshot = self.statement_snapshot(cancel).await?;
+        Ok(self.statement_catalog(&snapshot))
     }
 
     pub(super) async fn select(
@@ -233,10 +233,10 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         let planned = self.plan_by(&catalog, self.environment(), query, parameters, cancel).await?;
-        self.check_unclaimed(&moment.view)?;
+        self.check_unclaimed(&snapshot.view)?;
         Ok(planned)
     }
 
@@ -257,16 +257,17 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<PlannedQuery, SqlError> {
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         let environment = self.environment();
         // A cached plan must not depend on tables that only this transaction has created or changed.
-        let cut = query.cut().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
-        let Some(cut) = cut else {
+        let fingerprint = query.fingerprint().filter(|_| self.keeps_plans() && catalog.overlay.is_empty());
+        let Some(fingerprint) = fingerprint else {
             return self.plan_by(&catalog, environment, query.tree()?.as_ref(), parameters, cancel).await;
         };
         let gateway = Arc::clone(&self.gateway);
-        let asked = Asked { cut, parameters, environment: &environment, catalog: &catalog, base: &gateway.base };
+        let asked =
+            Asked { fingerprint, parameters, environment: &environment, catalog: &catalog, base: &gateway.base };
         let has_failed = match self.plan_kept(&asked, cancel).await {
             Ok(Some(planned)) => return Ok(planned),
             Ok(None) => false,

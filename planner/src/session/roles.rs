@@ -154,8 +154,8 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         self.check_may_write(statement.tag())?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         match statement {
             RoleStatement::Create { name, options } => self.create_role(name, options, &catalog, cancel).await?,
             RoleStatement::Alter { role, options } => {

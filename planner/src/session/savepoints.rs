@@ -6,7 +6,7 @@ use meridian_proto::{CommandId, Refusal};
 
 use super::Session;
 use super::keeper::Modes;
-use super::transaction::{Open, end_pending};
+use super::transaction::{OpenTransaction, end_pending};
 use crate::error::SqlError;
 use crate::exec::catalog::Overlay;
 use crate::outcome::Outcome;
@@ -39,7 +39,7 @@ fn outside(what: &str) -> SqlError {
 }
 
 impl Session {
-    fn block(&mut self, what: &str) -> Result<&mut Open, SqlError> {
+    fn block(&mut self, what: &str) -> Result<&mut OpenTransaction, SqlError> {
         self.transaction.as_mut().filter(|open| !open.implicit).ok_or_else(|| outside(what))
     }
 
@@ -109,7 +109,7 @@ impl Session {
     }
 }
 
-impl Open {
+impl OpenTransaction {
     pub(super) fn mark(&mut self) -> Mark {
         self.settle();
         Mark {

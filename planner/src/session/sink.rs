@@ -12,8 +12,8 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::constraints::keys_of;
-use super::keeper::{Admitted, Hashes, Keeper, Upsert, Watch};
-use super::transaction::Moment;
+use super::keeper::{Admitted, ConstraintChecker, Hashes, Upsert, Watch};
+use super::transaction::StatementSnapshot;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 
@@ -21,9 +21,9 @@ use crate::exec::catalog::StatementCatalog;
 const REFERENCED_MAX: usize = 1 << 20;
 
 /// Destination of a statement's rows, with its progress.
-pub(super) struct Sink {
+pub(super) struct TableWriter {
     pub table: Arc<Table>,
-    pub moment: Moment,
+    pub snapshot: StatementSnapshot,
     pub catalog: StatementCatalog,
     pub cancel: CancellationToken,
     /// Rows that were inserted or updated.
@@ -43,10 +43,10 @@ pub(super) struct Sink {
     referenced: Option<Hashes>,
 }
 
-impl Sink {
+impl TableWriter {
     pub(super) fn new(
         table: Arc<Table>,
-        moment: Moment,
+        snapshot: StatementSnapshot,
         upsert: Option<Upsert>,
         catalog: &StatementCatalog,
         cancel: &CancellationToken,
@@ -57,7 +57,7 @@ impl Sink {
             watch: None,
             is_written: Vec::new(),
             table,
-            moment,
+            snapshot,
             catalog: catalog.clone(),
             cancel: cancel.clone(),
             rows: 0,
@@ -80,23 +80,27 @@ impl Sink {
         referenced.any(|foreign| foreign.table == self.table.id) || self.watch.as_ref().is_some_and(Watch::is_full)
     }
 
-    async fn admit(&mut self, keeper: &mut Keeper, batch: RecordBatch) -> Result<(RecordBatch, RecordBatch), SqlError> {
+    async fn admit(
+        &mut self,
+        checker: &mut ConstraintChecker,
+        batch: RecordBatch,
+    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
         if let Some(referenced) = &mut self.referenced {
-            keeper.referenced = std::mem::take(referenced);
+            checker.referenced = std::mem::take(referenced);
         }
         if self.watch.is_none() {
-            self.watch = keeper.watch(&self.table)?;
+            self.watch = checker.watch(&self.table)?;
         }
         let Admitted { new, written, is_written } = match &mut self.watch {
-            Some(watch) => keeper.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
+            Some(watch) => checker.admit(watch, &self.table, &batch, self.upsert.as_ref()).await?,
             None => Admitted { is_written: vec![true; batch.num_rows()], new: batch.clone(), written: batch },
         };
         self.is_written = is_written;
         if let Some(referenced) = &mut self.referenced {
-            let format = Arc::clone(&keeper.environment.format);
-            keeper.check_references(&self.table, &new.slice(0, 0), &new, &format).await?;
-            if keeper.referenced.len() < REFERENCED_MAX {
-                *referenced = std::mem::take(&mut keeper.referenced);
+            let format = Arc::clone(&checker.environment.format);
+            checker.check_references(&self.table, &new.slice(0, 0), &new, &format).await?;
+            if checker.referenced.len() < REFERENCED_MAX {
+                *referenced = std::mem::take(&mut checker.referenced);
             }
         }
         Ok((new, written))
@@ -105,77 +109,81 @@ impl Sink {
 
 impl Session {
     /// Writes a batch of whole rows.
-    pub(super) async fn send(&mut self, sink: &mut Sink, batch: RecordBatch) -> Result<(), SqlError> {
+    pub(super) async fn send(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
         if self.code.is_firing() {
-            return Box::pin(self.send_firing(sink, batch)).await;
+            return Box::pin(self.send_firing(writer, batch)).await;
         }
-        self.renew(&mut sink.moment);
+        self.renew(&mut writer.snapshot);
         if batch.num_rows() > 0 {
-            self.send_held(sink, false).await?;
-            self.hold(sink, batch).await?;
+            self.send_held(writer, false).await?;
+            self.hold(writer, batch).await?;
         }
         Ok(())
     }
 
     /// Checks a batch of whole rows, and keeps it to be sent.
-    pub(super) async fn hold(&mut self, sink: &mut Sink, batch: RecordBatch) -> Result<(), SqlError> {
+    pub(super) async fn hold(&mut self, writer: &mut TableWriter, batch: RecordBatch) -> Result<(), SqlError> {
         let (new, written) =
-            if sink.is_guarded() { Box::pin(self.admit(sink, batch)).await? } else { (batch.clone(), batch) };
-        sink.rows += written.num_rows() as u64;
-        if let Some(returned) = &mut sink.returned {
+            if writer.is_guarded() { Box::pin(self.admit(writer, batch)).await? } else { (batch.clone(), batch) };
+        writer.rows += written.num_rows() as u64;
+        if let Some(returned) = &mut writer.returned {
             returned.push(written);
         }
         if new.num_rows() > 0 {
-            sink.held.push(new);
+            writer.held.push(new);
         }
         Ok(())
     }
 
-    async fn admit(&mut self, sink: &mut Sink, batch: RecordBatch) -> Result<(RecordBatch, RecordBatch), SqlError> {
-        if sink.needs_own_rows() {
-            self.send_held(sink, false).await?;
-            self.writes(&mut sink.own).settle().await?;
-            sink.moment.command.0 += 1;
-            sink.watch.iter_mut().filter(|watch| watch.is_full()).for_each(Watch::forget);
+    async fn admit(
+        &mut self,
+        writer: &mut TableWriter,
+        batch: RecordBatch,
+    ) -> Result<(RecordBatch, RecordBatch), SqlError> {
+        if writer.needs_own_rows() {
+            self.send_held(writer, false).await?;
+            self.writes(&mut writer.own).settle().await?;
+            writer.snapshot.command.0 += 1;
+            writer.watch.iter_mut().filter(|watch| watch.is_full()).for_each(Watch::forget);
         }
         let is_firing = self.code.is_firing();
-        let mut keeper = self.keeper(sink.own.take(), &sink.catalog, sink.moment.command, &sink.cancel);
+        let mut checker = self.checker(writer.own.take(), &writer.catalog, writer.snapshot.command, &writer.cancel);
         let admitted = async {
-            if let Some(watch) = sink.watch.as_mut().filter(|_| is_firing) {
-                keeper.forget_deleted(watch, &sink.table, &batch).await?;
+            if let Some(watch) = writer.watch.as_mut().filter(|_| is_firing) {
+                checker.forget_deleted(watch, &writer.table, &batch).await?;
             }
-            sink.admit(&mut keeper, batch).await
+            writer.admit(&mut checker, batch).await
         };
         let admitted = admitted.await;
-        sink.moment.command = keeper.command;
-        sink.own = self.give_back(keeper);
+        writer.snapshot.command = checker.command;
+        writer.own = self.give_back(checker);
         admitted
     }
 
     /// Sends the held rows. `is_last`: the commit follows.
-    pub(super) async fn send_held(&mut self, sink: &mut Sink, is_last: bool) -> Result<(), SqlError> {
-        let batch = match std::mem::take(&mut sink.held).as_slice() {
+    pub(super) async fn send_held(&mut self, writer: &mut TableWriter, is_last: bool) -> Result<(), SqlError> {
+        let batch = match std::mem::take(&mut writer.held).as_slice() {
             [] => return Ok(()),
             [batch] => batch.clone(),
             all => concat_batches(all[0].schema_ref(), all)?,
         };
-        let (writes, stamp) = (self.writes(&mut sink.own), sink.moment.stamp());
+        let (writes, stamp) = (self.writes(&mut writer.own), writer.snapshot.stamp());
         if is_last {
-            writes.finish_insert(&sink.table, batch, stamp).await?;
+            writes.finish_insert(&writer.table, batch, stamp).await?;
         } else {
-            writes.send(&sink.table, batch, stamp).await?;
+            writes.send(&writer.table, batch, stamp).await?;
         }
         Ok(())
     }
 
     /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
-    pub(super) async fn finish(&mut self, mut sink: Sink) -> Result<u64, SqlError> {
-        self.send_held(&mut sink, self.transaction.is_none()).await?;
+    pub(super) async fn finish(&mut self, mut writer: TableWriter) -> Result<u64, SqlError> {
+        self.send_held(&mut writer, self.transaction.is_none()).await?;
         if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes.as_mut()) {
             writes.settle().await?;
         }
-        commit_own(sink.own).await?;
-        Ok(sink.rows)
+        commit_own(writer.own).await?;
+        Ok(writer.rows)
     }
 
     pub(super) fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {

@@ -25,8 +25,8 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let moment = self.moment_of_steps(steps, cancel).await?;
-        self.open_mut()?.pinned = Some(moment);
+        let snapshot = self.snapshot_of_steps(steps, cancel).await?;
+        self.open_mut()?.pinned = Some(snapshot);
         let is_outermost = self.begin_parts()?;
         let outcome = self.run_pinned(steps, parameters, cancel).await;
         self.open_mut()?.pinned = None;

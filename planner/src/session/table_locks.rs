@@ -19,8 +19,8 @@ use meridian_proto::{Refusal, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::keeper::Keeper;
-use super::transaction::Moment;
+use super::keeper::ConstraintChecker;
+use super::transaction::StatementSnapshot;
 use crate::error::SqlError;
 use crate::exec::catalog::{NamedTables, PUBLIC, StatementCatalog};
 use crate::exec::relation::Relation;
@@ -36,45 +36,45 @@ use crate::table_locks::{Turn, next_number};
 type Target<'a> = (&'a Name, LockMode);
 
 impl Session {
-    /// The moment and catalog of a statement that writes to a table.
-    pub(super) async fn moment_to_write(
+    /// The snapshot and catalog of a statement that writes to a table.
+    pub(super) async fn snapshot_to_write(
         &mut self,
         name: &Name,
         cancel: &CancellationToken,
-    ) -> Result<(Moment, StatementCatalog), SqlError> {
-        self.moment_with_locks(&[(name, LockMode::RowExclusive)], cancel).await
+    ) -> Result<(StatementSnapshot, StatementCatalog), SqlError> {
+        self.snapshot_with_locks(&[(name, LockMode::RowExclusive)], cancel).await
     }
 
-    /// The moment of a statement that locks rows.
-    pub(super) async fn moment_to_lock_rows(
+    /// The snapshot of a statement that locks rows.
+    pub(super) async fn snapshot_to_lock_rows(
         &mut self,
         query: &LockingQuery,
         cancel: &CancellationToken,
-    ) -> Result<Moment, SqlError> {
+    ) -> Result<StatementSnapshot, SqlError> {
         let targets: Vec<Target<'_>> = query.targets.iter().map(|target| (&target.name, LockMode::RowShare)).collect();
-        Ok(self.moment_with_locks(&targets, cancel).await?.0)
+        Ok(self.snapshot_with_locks(&targets, cancel).await?.0)
     }
 
-    /// The moment of all steps of a statement. No step can take a newer one, so all their tables are locked first.
-    pub(super) async fn moment_of_steps(
+    /// The snapshot of all steps of a statement. No step can take a newer one, so all their tables are locked first.
+    pub(super) async fn snapshot_of_steps(
         &mut self,
         steps: &Steps,
         cancel: &CancellationToken,
-    ) -> Result<Moment, SqlError> {
-        Ok(self.moment_with_locks(&targets_of(steps), cancel).await?.0)
+    ) -> Result<StatementSnapshot, SqlError> {
+        Ok(self.snapshot_with_locks(&targets_of(steps), cancel).await?.0)
     }
 
-    /// Locks tables, and returns a moment that lies after the end of every conflicting lock on them. A second
+    /// Locks tables, and returns a snapshot that lies after the end of every conflicting lock on them. A second
     /// timestamp is needed only if a definition or a strong lock has changed since the first.
-    async fn moment_with_locks(
+    async fn snapshot_with_locks(
         &mut self,
         targets: &[Target<'_>],
         cancel: &CancellationToken,
-    ) -> Result<(Moment, StatementCatalog), SqlError> {
+    ) -> Result<(StatementSnapshot, StatementCatalog), SqlError> {
         let (mark, mut taken) = (next_number(), Vec::new());
         loop {
-            let moment = self.moment(cancel).await?;
-            let catalog = self.statement_catalog(&moment);
+            let snapshot = self.statement_snapshot(cancel).await?;
+            let catalog = self.statement_catalog(&snapshot);
             let wanted: Vec<(TableId, LockMode)> =
                 targets.iter().filter_map(|(name, mode)| Some((shared_table(&catalog, name)?, *mode))).collect();
             let (locks, mut is_new) = (&self.gateway.table_locks, false);
@@ -87,15 +87,15 @@ impl Session {
                 if locks.holds(self.pid, table, mode) {
                     continue;
                 }
-                if moment.view.claimant(table).is_some() && self.keeps_snapshot() && catalog.table(table).is_some() {
-                    self.check_unclaimed(&moment.view)?;
+                if snapshot.view.claimant(table).is_some() && self.keeps_snapshot() && catalog.table(table).is_some() {
+                    self.check_unclaimed(&snapshot.view)?;
                 }
                 cancellable(cancel, locks.take(self.pid, table, mode, self.lock_wait())).await?;
                 taken.push((table, mode));
                 is_new = true;
             }
-            if !is_new || self.gateway.cluster.catalog.current().has_definitions_of(&moment.view) {
-                return Ok((moment, catalog));
+            if !is_new || self.gateway.cluster.catalog.current().has_definitions_of(&snapshot.view) {
+                return Ok((snapshot, catalog));
             }
         }
     }
@@ -303,7 +303,7 @@ impl Session {
     }
 }
 
-impl Keeper {
+impl ConstraintChecker {
     /// Locks a table to which a foreign key has led the statement.
     ///
     /// # Errors

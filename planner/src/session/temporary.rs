@@ -48,7 +48,7 @@ impl Session {
         catalog.check_database(Privileges::TEMPORARY)?;
         match &self.temporary {
             Some(own) if catalog.view.workspace(own.workspace.oid()).is_some() => return Ok(catalog),
-            // The statement reads at a moment before the workspace was opened.
+            // The statement reads at a snapshot before the workspace was opened.
             Some(_) => {}
             None => {
                 let workspace = Arc::new(self.gateway.transactions.open_workspace(self.gateway.node).await?);

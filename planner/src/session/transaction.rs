@@ -33,7 +33,7 @@ pub(super) const META_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// A transaction that was started by BEGIN, or by a message with several statements.
 #[derive(Default)]
-pub(super) struct Open {
+pub(super) struct OpenTransaction {
     /// Whether the transaction ends with the message that started it.
     pub implicit: bool,
     /// Whether the transaction exists for a single statement, which needs several steps.
@@ -66,16 +66,16 @@ pub(super) struct Open {
     /// Whether the rows of the last INSERT were checked against other rows.
     pub was_guarded: bool,
     pub deferral: Deferral,
-    /// The moment at which all steps of the running statement read.
-    pub pinned: Option<Moment>,
+    /// The snapshot at which all steps of the running statement read.
+    pub pinned: Option<StatementSnapshot>,
     /// Rows that the steps or WHEN clauses of the running statement have replaced.
     pub replaced: Option<Replaced>,
 }
 
 /// The snapshot and the catalog with which a statement runs.
 #[derive(Clone)]
-pub(super) struct Moment {
-    pub snapshot: Ts,
+pub(super) struct StatementSnapshot {
+    pub ts: Ts,
     pub version: CatalogVersion,
     pub view: Arc<CatalogView>,
     /// Number with which the statement writes.
@@ -84,9 +84,9 @@ pub(super) struct Moment {
     pub unseen: CommandId,
 }
 
-impl Moment {
+impl StatementSnapshot {
     pub fn stamp(&self) -> StatementStamp {
-        StatementStamp { snapshot: self.snapshot, version: self.version, command: self.command }
+        StatementStamp { snapshot: self.ts, version: self.version, command: self.command }
     }
 }
 
@@ -169,7 +169,7 @@ impl Session {
         let _ = settings.set("transaction_read_only", &read_only, true);
         drop(settings);
         self.named = NamedTables::default();
-        self.transaction = Some(Open { implicit, started_us: clock_us(), ..Open::default() });
+        self.transaction = Some(OpenTransaction { implicit, started_us: clock_us(), ..OpenTransaction::default() });
     }
 
     pub(super) fn begin(&mut self, modes: TransactionModes, start: bool) -> Result<Outcome, SqlError> {
@@ -294,8 +294,8 @@ impl Session {
         Box::pin(self.prepare_workspace()).await
     }
 
-    async fn commit_open(&mut self, open: Open) -> Result<(), SqlError> {
-        let Open { writes, workspace, mut ddl, .. } = open;
+    async fn commit_open(&mut self, open: OpenTransaction) -> Result<(), SqlError> {
+        let OpenTransaction { writes, workspace, mut ddl, .. } = open;
         let cluster = &self.gateway.cluster;
         end_pending(&self.gateway, &mut ddl);
         let sealed = self.seal_for(&mut ddl).await?;
@@ -333,11 +333,14 @@ impl Session {
     }
 
     /// Gets a timestamp and the catalog for the next statement (R1, R2).
-    pub(super) async fn moment(&mut self, cancel: &CancellationToken) -> Result<Moment, SqlError> {
+    pub(super) async fn statement_snapshot(
+        &mut self,
+        cancel: &CancellationToken,
+    ) -> Result<StatementSnapshot, SqlError> {
         if let Some(open) = &mut self.transaction
             && let Some(pinned) = open.pinned.clone()
         {
-            return Ok(Moment { command: open.next_command(), ..pinned });
+            return Ok(StatementSnapshot { command: open.next_command(), ..pinned });
         }
         let keeps = self.keeps_snapshot();
         let (snapshot, version, view) = match self.transaction.as_ref().and_then(|open| open.snapshot).filter(|_| keeps)
@@ -369,11 +372,11 @@ impl Session {
             command = open.next_command();
             self.note_snapshot();
         }
-        Ok(Moment { snapshot, version, view, command, unseen: command })
+        Ok(StatementSnapshot { ts: snapshot, version, view, command, unseen: command })
     }
 
     /// The open transaction of a statement that always runs in one.
-    pub(super) fn open_mut(&mut self) -> Result<&mut Open, SqlError> {
+    pub(super) fn open_mut(&mut self) -> Result<&mut OpenTransaction, SqlError> {
         self.transaction.as_mut().ok_or_else(|| SqlError::new(INTERNAL_ERROR, "the statement needs a transaction"))
     }
 
@@ -386,18 +389,18 @@ impl Session {
     }
 
     /// The snapshot, version and own writes that a statement reads by.
-    pub(super) fn read_stamp(&self, moment: &Moment) -> ReadStamp {
+    pub(super) fn read_stamp(&self, snapshot: &StatementSnapshot) -> ReadStamp {
         let own = self.transaction.as_ref().and_then(|open| open.writes.as_ref());
         ReadStamp {
-            snapshot: moment.snapshot,
-            version: moment.version,
-            own: own.map(|writes| (writes.id(), moment.unseen)),
+            snapshot: snapshot.ts,
+            version: snapshot.version,
+            own: own.map(|writes| (writes.id(), snapshot.unseen)),
             query: self.gateway.next_query(),
         }
     }
 }
 
-impl Open {
+impl OpenTransaction {
     pub(super) fn next_command(&mut self) -> CommandId {
         self.command += 1;
         CommandId(self.command - 1)

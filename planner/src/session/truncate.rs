@@ -42,8 +42,8 @@ impl Session {
         }
         // A parallel pg_restore sends TRUNCATE ONLY for each table that it has created.
         for table in only.iter().filter_map(|name| catalog.resolve(name)).collect::<Vec<_>>() {
-            let moment = self.moment(cancel).await?;
-            if table.hypertable().is_some() && self.has_rows(&table, &moment, cancel).await? {
+            let snapshot = self.statement_snapshot(cancel).await?;
+            if table.hypertable().is_some() && self.has_rows(&table, &snapshot, cancel).await? {
                 return Err(SqlError::new(WRONG_OBJECT_TYPE, "cannot truncate only a hypertable")
                     .with_hint("Leave out ONLY to empty its chunks."));
             }
@@ -67,7 +67,8 @@ impl Session {
         tables: &[Arc<Table>],
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let (stamp, gateway, pid) = (self.moment(cancel).await?.stamp(), Arc::clone(&self.gateway), self.pid);
+        let (stamp, gateway, pid) =
+            (self.statement_snapshot(cancel).await?.stamp(), Arc::clone(&self.gateway), self.pid);
         let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.begin(pid));
         for table in tables {
             writes.empty(table, stamp, false).await?;

@@ -19,7 +19,7 @@ use tokio_util::sync::CancellationToken;
 use super::Session;
 use super::query::{check_parameters, types_of};
 use super::rows::{RowMaker, assign, read_by};
-use super::sink::Sink;
+use super::sink::TableWriter;
 use crate::error::SqlError;
 use crate::exec::texts::texts_of;
 use crate::sql::functions::convert::cast_value;
@@ -38,7 +38,7 @@ impl Session {
     /// Whole rows for a range of the rows of VALUES.
     pub(super) async fn rows_of_values(
         &self,
-        sink: &Sink,
+        writer: &TableWriter,
         maker: &RowMaker,
         values: &Values,
         rows: Range<usize>,
@@ -54,13 +54,13 @@ impl Session {
                     planned.extend(expr.map(|expr| ((row, index), column, expr)));
                 }
                 if planned.len() == CELLS_PER_PLAN {
-                    computed.extend(Box::pin(self.compute(sink, &planned, parameters)).await?);
+                    computed.extend(Box::pin(self.compute(writer, &planned, parameters)).await?);
                     planned.clear();
                 }
             }
         }
         if !planned.is_empty() {
-            computed.extend(Box::pin(self.compute(sink, &planned, parameters)).await?);
+            computed.extend(Box::pin(self.compute(writer, &planned, parameters)).await?);
         }
         let cells = Cells { values, rows: rows.clone(), computed, parameters, format: self.format() };
         let columns = maker
@@ -73,18 +73,18 @@ impl Session {
 
     async fn compute(
         &self,
-        sink: &Sink,
+        writer: &TableWriter,
         cells: &[((usize, usize), &Column, ast::Expr)],
         parameters: &[ScalarValue],
     ) -> Result<Computed, SqlError> {
-        let (planning, schema, types) = (self.planning(&sink.catalog), DFSchema::empty(), types_of(parameters));
+        let (planning, schema, types) = (self.planning(&writer.catalog), DFSchema::empty(), types_of(parameters));
         let mut exprs = Vec::with_capacity(cells.len());
         for (_, column, expr) in cells {
             let expr = read_by(planning.expression(expr, &schema, &types)?, column);
             let expr = assign(expr, &schema, &column.name, &column.sql_type, &planning.environment().format)?;
             exprs.push(expr.alias(format!("c{}", exprs.len())));
         }
-        let row = self.evaluate_row(&planning, exprs, parameters, &sink.cancel).await?;
+        let row = self.evaluate_row(&planning, exprs, parameters, &writer.cancel).await?;
         cells
             .iter()
             .zip(row.columns())

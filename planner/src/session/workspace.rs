@@ -16,12 +16,12 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::hypertable::seals_of;
-use super::transaction::{Open, meta_deadline};
+use super::transaction::{OpenTransaction, meta_deadline};
 use crate::error::SqlError;
 use crate::exec::catalog::without_hidden;
 use crate::stream::cancellable;
 
-impl Open {
+impl OpenTransaction {
     /// Adds a command to those that are proposed at the commit, and shows its effect to later statements.
     pub(super) fn push(&mut self, view: &CatalogView, mut command: Command) {
         let overlay = &mut self.overlay;
@@ -175,7 +175,7 @@ impl Session {
     /// Brings the stored columns back in line after the transaction went back to a mark.
     pub(super) async fn restore_stored_columns(&mut self) -> Result<(), SqlError> {
         let view = self.gateway.cluster.catalog.current();
-        let Open { overlay, claimed, .. } = self.open_mut()?;
+        let OpenTransaction { overlay, claimed, .. } = self.open_mut()?;
         let dimensions = |table: Option<&Arc<Table>>| Some(table?.hypertable()?.space.clone());
         if overlay.created.iter().any(|id| dimensions(overlay.altered.get(id)) != dimensions(view.table(*id))) {
             return Err(SqlError::unsupported(

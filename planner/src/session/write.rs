@@ -23,7 +23,7 @@ use super::keeper::{Upsert, learn_types};
 use super::query::{check_parameters, types_of};
 use super::returning::Written;
 use super::rows::{RowMaker, assign, positions, read_by, why_generated};
-use super::sink::Sink;
+use super::sink::TableWriter;
 use super::statement::{Described, learn_all};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
@@ -44,99 +44,103 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let mut sink = self.sink_for(insert, parameters, cancel).await?;
-        self.begin_write(&sink.catalog, &sink.table, Write::Insert(insert)).await?;
+        let mut writer = self.writer_for(insert, parameters, cancel).await?;
+        self.begin_write(&writer.catalog, &writer.table, Write::Insert(insert)).await?;
         match &insert.source {
             InsertSource::Query(query) => {
-                Box::pin(self.insert_query(&mut sink, insert, query, &[], parameters)).await?
+                Box::pin(self.insert_query(&mut writer, insert, query, &[], parameters)).await?
             }
             InsertSource::Values(values) => {
-                let given = given_by_values(&sink.table, insert, values)?;
-                let maker =
-                    RowMaker::new(Arc::clone(&sink.table), given, &self.planning(&sink.catalog), &self.gateway.base)?;
+                let given = given_by_values(&writer.table, insert, values)?;
+                let maker = RowMaker::new(
+                    Arc::clone(&writer.table),
+                    given,
+                    &self.planning(&writer.catalog),
+                    &self.gateway.base,
+                )?;
                 let (maker, calls_code) =
-                    (self.for_triggers(maker, TriggerEvent::Insert), sink.catalog.calls_code(values));
-                if !self.code.is_firing() && !calls_code && self.may_begin_run(insert, &sink.table, parameters) {
-                    return Box::pin(self.begin_run(insert, values, sink, maker, parameters)).await;
+                    (self.for_triggers(maker, TriggerEvent::Insert), writer.catalog.calls_code(values));
+                if !self.code.is_firing() && !calls_code && self.may_begin_run(insert, &writer.table, parameters) {
+                    return Box::pin(self.begin_run(insert, values, writer, maker, parameters)).await;
                 }
                 for start in (0..values.rows).step_by(BATCH_ROWS) {
                     check(cancel)?;
                     let loan = if calls_code { self.lend(None) } else { None };
                     let batch = self
-                        .rows_of_values(&sink, &maker, values, start..values.rows.min(start + BATCH_ROWS), parameters)
+                        .rows_of_values(&writer, &maker, values, start..values.rows.min(start + BATCH_ROWS), parameters)
                         .await;
                     self.take_back(loan).await;
-                    self.send(&mut sink, batch?).await?;
+                    self.send(&mut writer, batch?).await?;
                 }
             }
         }
-        let outcome = self.inserted(&mut sink, insert, parameters).await?;
+        let outcome = self.inserted(&mut writer, insert, parameters).await?;
         check(cancel)?;
         // Not cancelled from here on, since the outcome would be unknown.
-        self.finish(sink).await?;
+        self.finish(writer).await?;
         Ok(outcome)
     }
 
-    pub(super) async fn sink_for(
+    pub(super) async fn writer_for(
         &mut self,
         insert: &Insert,
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
-    ) -> Result<Sink, SqlError> {
+    ) -> Result<TableWriter, SqlError> {
         self.check_may_write("INSERT")?;
-        let (moment, catalog) = self.moment_to_write(&insert.table, cancel).await?;
+        let (snapshot, catalog) = self.snapshot_to_write(&insert.table, cancel).await?;
         let table = catalog.target_of_rows(&insert.table)?;
-        self.check_unclaimed(&moment.view)?;
+        self.check_unclaimed(&snapshot.view)?;
         catalog.check_table(&table, privileges(insert))?;
         let upsert = insert.conflict.as_ref().map(|of| Upsert::new(of, &table, self, &catalog, parameters));
-        let mut sink = Sink::new(table, moment, upsert.transpose()?, &catalog, cancel);
+        let mut writer = TableWriter::new(table, snapshot, upsert.transpose()?, &catalog, cancel);
         if let Some(open) = &mut self.transaction {
-            open.was_guarded = sink.is_guarded();
+            open.was_guarded = writer.is_guarded();
         }
-        sink.returned = insert.returning.is_some().then(Vec::new);
-        Ok(sink)
+        writer.returned = insert.returning.is_some().then(Vec::new);
+        Ok(writer)
     }
 
-    /// The answer for the rows that the sink has taken since the last one.
+    /// The answer for the rows that the writer has taken since the last one.
     pub(super) async fn inserted(
         &self,
-        sink: &mut Sink,
+        writer: &mut TableWriter,
         insert: &Insert,
         parameters: &[ScalarValue],
     ) -> Result<Outcome, SqlError> {
-        let rows = std::mem::take(&mut sink.rows);
-        let (Some(returning), Some(written)) = (&insert.returning, &mut sink.returned) else {
+        let rows = std::mem::take(&mut writer.rows);
+        let (Some(returning), Some(written)) = (&insert.returning, &mut writer.returned) else {
             return Ok(Outcome::Done { tag: format!("INSERT 0 {rows}") });
         };
-        let rows = concat_batches(&sink.table.schema.arrow(), &std::mem::take(written))?;
-        let written = Written { table: &sink.table, rows, catalog: &sink.catalog };
-        Box::pin(self.returned(returning, written, parameters, "INSERT 0", &sink.cancel)).await
+        let rows = concat_batches(&writer.table.schema.arrow(), &std::mem::take(written))?;
+        let written = Written { table: &writer.table, rows, catalog: &writer.catalog };
+        Box::pin(self.returned(returning, written, parameters, "INSERT 0", &writer.cancel)).await
     }
 
     /// Inserts the rows of a query. `defaults` marks the listed columns that the query leaves out, as MERGE can.
     pub(super) async fn insert_query(
         &mut self,
-        sink: &mut Sink,
+        writer: &mut TableWriter,
         insert: &Insert,
         query: &ast::Query,
         defaults: &[bool],
         parameters: &[ScalarValue],
     ) -> Result<(), SqlError> {
         let (plan, maker) = {
-            let planning = self.planning(&sink.catalog).with_parameters(parameters);
+            let planning = self.planning(&writer.catalog).with_parameters(parameters);
             let plan = planning.query(query, &types_of(parameters))?;
             check_parameters(&plan, parameters)?;
             let plan = bind(plan, parameters)?;
-            let given = given_by_query(&sink.table, insert, &plan, defaults)?;
-            let plan = assigned(plan, &sink.table, &given, &planning.environment().format)?;
+            let given = given_by_query(&writer.table, insert, &plan, defaults)?;
+            let plan = assigned(plan, &writer.table, &given, &planning.environment().format)?;
             let plan = planning.optimize(planning.analyze(plan)?)?;
-            (plan, RowMaker::new(Arc::clone(&sink.table), given, &planning, &self.gateway.base)?)
+            (plan, RowMaker::new(Arc::clone(&writer.table), given, &planning, &self.gateway.base)?)
         };
-        let plan = self.physical(&plan, &sink.cancel).await?;
+        let plan = self.physical(&plan, &writer.cancel).await?;
         let maker = self.for_triggers(maker, TriggerEvent::Insert);
-        let mut rows = self.start_plan(plan, None, &sink.cancel).await?;
+        let mut rows = self.start_plan(plan, None, &writer.cancel).await?;
         while let Some(batch) = rows.try_next().await? {
-            self.send(sink, maker.complete(batch.columns(), batch.num_rows())?).await?;
+            self.send(writer, maker.complete(batch.columns(), batch.num_rows())?).await?;
         }
         Ok(())
     }

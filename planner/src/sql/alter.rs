@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::compression::{CompressionChange, OrderByName};
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
-use super::statement::{AlterTable, CompressionOptions, Name, Statement};
+use super::statement::{CompressionOptions, Name, AlterCompression, Statement};
 use super::syntax::parse_sql;
 use super::table_change::{self, TableChange};
 use super::tokens::{Cursor, tokenize};
@@ -40,13 +40,13 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let table = Name { schema, name };
     if let Some(action) = table_change::single_action(cursor)? {
         cursor.expect_end()?;
-        return Ok(Statement::ChangeTable(
+        return Ok(Statement::AlterTable(
             TableChange { table, if_exists, actions: vec![action], tag: "ALTER TABLE" }.into(),
         ));
     }
     // Without actions, only the table and its owner are checked.
     let unchanged =
-        |table| Statement::ChangeTable(TableChange { table, if_exists, actions: vec![], tag: "ALTER TABLE" }.into());
+        |table| Statement::AlterTable(TableChange { table, if_exists, actions: vec![], tag: "ALTER TABLE" }.into());
     if cursor.eat_words(&["set", "tablespace"]) || cursor.eat_words(&["cluster", "on"]) {
         cursor.identifier()?;
         return cursor.expect_end().map(|()| unchanged(table));
@@ -54,7 +54,7 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let resets = cursor.is_word("reset");
     if !(resets || cursor.is_word("set")) || cursor.rest().get(1).map(|token| &token.token) != Some(&Token::LParen) {
         return match parse_sql(cursor.text, all)? {
-            ast::Statement::AlterTable(alter) => Ok(Statement::ChangeTable(table_change::alter_table(alter)?.into())),
+            ast::Statement::AlterTable(alter) => Ok(Statement::AlterTable(table_change::alter_table(alter)?.into())),
             _ => Err(cursor.error()),
         };
     }
@@ -68,7 +68,7 @@ pub(super) fn alter_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         return Ok(unchanged(table));
     }
     let options = compression_options(definitions, resets)?;
-    Ok(Statement::AlterTable(AlterTable { table, if_exists, options }.into()))
+    Ok(Statement::AlterCompression(AlterCompression { table, if_exists, options }.into()))
 }
 
 /// Reads the options up to the closing parenthesis.
@@ -236,9 +236,9 @@ mod tests {
     use super::super::parse::parse;
     use super::*;
 
-    fn alter(sql: &str) -> AlterTable {
+    fn alter(sql: &str) -> AlterCompression {
         match parse(sql).unwrap().remove(0) {
-            Statement::AlterTable(alter) => (*alter).clone(),
+            Statement::AlterCompression(alter) => (*alter).clone(),
             other => panic!("{sql}: {other:?}"),
         }
     }

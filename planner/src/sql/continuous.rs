@@ -139,7 +139,7 @@ fn changed_options(cursor: &mut Cursor) -> Result<AggregateChange, SqlError> {
 fn actions(text: &str, from_name: &[TokenWithSpan]) -> Result<AggregateChange, SqlError> {
     let head = ["ALTER", "TABLE"].map(|word| TokenWithSpan::wrap(Token::make_keyword(word)));
     match alter_table(&mut Cursor::new(text, &[&head[..], from_name].concat()))? {
-        Statement::ChangeTable(change) => Ok(AggregateChange::Actions(change.actions.clone())),
+        Statement::AlterTable(change) => Ok(AggregateChange::Actions(change.actions.clone())),
         _ => Err(SqlError::unsupported("this form of ALTER MATERIALIZED VIEW is not supported")),
     }
 }

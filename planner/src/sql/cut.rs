@@ -15,7 +15,7 @@ const TEXT: u8 = 1;
 const NUMBER: u8 = 2;
 
 #[derive(Debug)]
-pub struct Cut {
+pub struct Fingerprint {
     text: Box<str>,
     shape: Box<str>,
     constants: Vec<Constant>,
@@ -29,7 +29,7 @@ pub(crate) struct Constant {
     pub is_text: bool,
 }
 
-impl Cut {
+impl Fingerprint {
     /// Splits a text; `None` if it is not a query or has no shape.
     pub(crate) fn of(text: &str) -> Option<Self> {
         if text.len() > BYTES_MAX {
@@ -287,7 +287,8 @@ mod tests {
     use super::*;
 
     fn shape(text: &str) -> Option<String> {
-        Cut::of(text).map(|cut| cut.shape().replace('\u{1}', "<text>").replace('\u{2}', "<number>"))
+        Fingerprint::of(text)
+            .map(|fingerprint| fingerprint.shape().replace('\u{1}', "<text>").replace('\u{2}', "<number>"))
     }
 
     #[test]
@@ -331,7 +332,7 @@ mod tests {
 
     #[test]
     fn a_semicolon_is_no_part_of_the_query() {
-        let text = |text: &str| Cut::of(text).unwrap().text().to_owned();
+        let text = |text: &str| Fingerprint::of(text).unwrap().text().to_owned();
         assert_eq!(text("SELECT ';' LIMIT 2 ; -- the end;\n;"), "SELECT ';' LIMIT 2 ");
         assert_eq!(text("SELECT 1"), "SELECT 1");
     }
@@ -339,11 +340,11 @@ mod tests {
     #[test]
     fn constants_are_found_by_their_place() {
         let text = "SELECT 1 FROM t WHERE a = 'x''y' AND b < 2.5";
-        let cut = Cut::of(text).unwrap();
-        assert_eq!(cut.constants().len(), 3);
-        let second = cut.constant_at(text.find('\'').unwrap()).unwrap();
-        assert_eq!((second, cut.written(second), cut.unquoted(second).as_ref()), (1, "'x''y'", "x'y"));
-        assert_eq!(cut.written(2), "2.5");
-        assert_eq!(cut.constant_at(3), None);
+        let fingerprint = Fingerprint::of(text).unwrap();
+        assert_eq!(fingerprint.constants().len(), 3);
+        let second = fingerprint.constant_at(text.find('\'').unwrap()).unwrap();
+        assert_eq!((second, fingerprint.written(second), fingerprint.unquoted(second).as_ref()), (1, "'x''y'", "x'y"));
+        assert_eq!(fingerprint.written(2), "2.5");
+        assert_eq!(fingerprint.constant_at(3), None);
     }
 }

@@ -1,4 +1,4 @@
-//! Holes of a query: values that may differ in the next statement without changing the plan. These are constants and
+//! Plan parameters of a query: values that may differ in the next statement without changing the plan. These are constants and
 //! parameters that a condition compares with a column, and the start times of the statement and transaction. They
 //! become placeholders that have a type but no value, so that no optimizer rule depends on the value.
 //!
@@ -22,10 +22,10 @@ use meridian_pgtypes::Format;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::INTERNAL_ERROR;
 
-use super::cut::Cut;
+use super::cut::Fingerprint;
 use super::environment::Environment;
 use super::functions::convert::constant;
-use super::functions::hole::{hole, number_of};
+use super::functions::hole::{number_of, plan_parameter};
 use super::functions::session::Clock;
 use super::operators::wanted_type;
 use super::parameters::parameter_uses;
@@ -34,10 +34,10 @@ use super::types::{modifier, sql_type};
 use crate::error::SqlError;
 use crate::sql::walk::WalkMut;
 
-/// A hole of a plan, described by the source of its value.
+/// A plan parameter, described by the source of its value.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) enum Hole {
-    /// A constant of the text, by its index in [`Cut`].
+pub(crate) enum PlanParameter {
+    /// A constant of the text, by its index in [`Fingerprint`].
     Constant(usize, Reading),
     /// A parameter, counted from 0.
     Parameter(usize),
@@ -62,7 +62,7 @@ pub(crate) enum Number {
     Numeric(u8, i8),
 }
 
-/// Maximum precision of numerics in holes. A double represents up to 15 digits exactly, so a cast of the hole to double
+/// Maximum precision of numerics in plan parameters. A double represents up to 15 digits exactly, so a cast of the plan parameter to double
 /// is as precise as a literal's. Queries with longer numerics are planned each time.
 const NUMERIC_DIGITS_MAX: usize = 15;
 
@@ -116,20 +116,24 @@ impl Number {
     }
 }
 
-impl Hole {
-    /// The hole's value in a statement. A text that cannot be read fails with the same error as a constant.
+impl PlanParameter {
+    /// The plan parameter's value in a statement. A text that cannot be read fails with the same error as a constant.
     pub(crate) fn value(
         &self,
-        cut: &Cut,
+        fingerprint: &Fingerprint,
         parameters: &[ScalarValue],
         environment: &Environment,
     ) -> Result<ScalarValue, SqlError> {
-        let lost = || SqlError::new(INTERNAL_ERROR, "a hole of a plan has no value");
+        let lost = || SqlError::new(INTERNAL_ERROR, "a plan parameter has no value");
         match self {
-            Self::Constant(index, Reading::Number(number)) => number.value(cut.written(*index)).ok_or_else(lost),
-            Self::Constant(index, Reading::Text) => Ok(ScalarValue::Utf8(Some(cut.unquoted(*index).into_owned()))),
+            Self::Constant(index, Reading::Number(number)) => {
+                number.value(fingerprint.written(*index)).ok_or_else(lost)
+            }
+            Self::Constant(index, Reading::Text) => {
+                Ok(ScalarValue::Utf8(Some(fingerprint.unquoted(*index).into_owned())))
+            }
             Self::Constant(index, Reading::Typed(sql_type)) => {
-                read(&cut.unquoted(*index), sql_type, &environment.format)
+                read(&fingerprint.unquoted(*index), sql_type, &environment.format)
             }
             Self::Parameter(index) => parameters.get(*index).cloned().ok_or_else(lost),
             Self::Clock(clock) => Ok(clock.value(environment)),
@@ -141,11 +145,11 @@ fn read(text: &str, sql_type: &SqlType, format: &Format) -> Result<ScalarValue, 
     Ok(constant(text, sql_type, format)?)
 }
 
-/// A query whose constants and parameters are being turned into holes.
-pub(crate) struct Opening<'a> {
+/// A query whose constants and parameters are being turned into plan parameters.
+pub(crate) struct GenericPlanBuilder<'a> {
     parameters: &'a [ScalarValue],
     constants: Vec<Lifted>,
-    /// Indexes of the parameters that are holes.
+    /// Indexes of the parameters that are plan parameters.
     open: Vec<usize>,
     clocks: Mutex<Vec<Clock>>,
 }
@@ -163,19 +167,19 @@ enum What {
     Cast(SqlType),
 }
 
-/// A plan with its holes. `unfit` are constants that have to be part of the plan after all.
-pub(crate) struct Opened {
+/// A plan with its plan parameters. `unfit` are constants that have to be part of the plan after all.
+pub(crate) struct GenericPlan {
     pub plan: LogicalPlan,
-    pub holes: Vec<Hole>,
+    pub plan_parameters: Vec<PlanParameter>,
     pub unfit: BTreeSet<usize>,
 }
 
-impl<'a> Opening<'a> {
-    /// Replaces constants in `query` by placeholders. `cut` is the query's text; `held` are constants that stay part of
+impl<'a> GenericPlanBuilder<'a> {
+    /// Replaces constants in `query` by placeholders. `fingerprint` is the query's text; `held` are constants that stay part of
     /// the plan. `None` if the tree and the text disagree about the constants.
     pub(crate) fn lift(
         query: &mut ast::Query,
-        cut: &Cut,
+        fingerprint: &Fingerprint,
         parameters: &'a [ScalarValue],
         held: &BTreeSet<usize>,
     ) -> Option<Self> {
@@ -183,21 +187,22 @@ impl<'a> Opening<'a> {
         if all_uses.keys().any(|number| *number > parameters.len()) {
             return None;
         }
-        let mut lift = Lift { cut, held, first: parameters.len() + 1, lifted: Vec::new(), uses: BTreeMap::new() };
+        let mut lift =
+            Lift { fingerprint, held, first: parameters.len() + 1, lifted: Vec::new(), uses: BTreeMap::new() };
         if query.walk_mut(&mut lift).is_break() {
             return None;
         }
         let Lift { lifted, uses, .. } = lift;
-        // A parameter is a hole only if all its uses are comparisons with columns. A NULL is part of the plan, since
+        // A parameter is a plan parameter only if all its uses are comparisons with columns. A NULL is part of the plan, since
         // comparisons with NULL are never true.
-        let is_open = |index: &usize| {
+        let is_generic = |index: &usize| {
             let compared = uses.get(&(index + 1)).copied().unwrap_or(0);
             let value = &parameters[*index];
             // The comparison of a numeric without limits depends on its digits.
             let is_plain = !value.is_null() && value.data_type() != UNLIMITED;
             compared > 0 && all_uses.get(&(index + 1)) == Some(&compared) && is_plain
         };
-        let open = (0..parameters.len()).filter(is_open).collect();
+        let open = (0..parameters.len()).filter(is_generic).collect();
         Some(Self { parameters, constants: lifted, open, clocks: Mutex::default() })
     }
 
@@ -211,37 +216,37 @@ impl<'a> Opening<'a> {
         parameters.iter().cloned().chain(self.constants.iter().map(of)).collect()
     }
 
-    /// The hole for one of the session's clocks.
+    /// The plan parameter for one of the session's clocks.
     pub(crate) fn clock(&self, clock: Clock) -> Arc<ScalarUDF> {
         let mut clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
-        // Every call gets a hole of its own. The optimizer would take equal calls for a common subexpression and
+        // Every call gets a plan parameter of its own. The optimizer would take equal calls for a common subexpression and
         // compute it apart from its uses.
         clocks.push(clock);
-        hole(self.constants.len() + self.open.len() + clocks.len() - 1, clock_field(clock))
+        plan_parameter(self.constants.len() + self.open.len() + clocks.len() - 1, clock_field(clock))
     }
 
-    /// Replaces the placeholders of an unoptimized plan by typed and numbered holes.
-    pub(crate) fn finish(&self, plan: LogicalPlan) -> Result<Opened> {
-        let mut found = Found { opening: self, readings: BTreeMap::new(), unfit: BTreeSet::new() };
+    /// Replaces the placeholders of an unoptimized plan by typed and numbered plan parameters.
+    pub(crate) fn finish(&self, plan: LogicalPlan) -> Result<GenericPlan> {
+        let mut found = Found { generic: self, readings: BTreeMap::new(), unfit: BTreeSet::new() };
         let plan = rewrite(plan, &mut |expr| found.expr(expr))?;
         let Found { readings, unfit, .. } = found;
         let constant = |(number, lifted): (usize, &Lifted)| {
             // A constant that does not occur in the plan is never read, so any reading will do.
-            Hole::Constant(lifted.index, readings.get(&number).cloned().unwrap_or(Reading::Text))
+            PlanParameter::Constant(lifted.index, readings.get(&number).cloned().unwrap_or(Reading::Text))
         };
-        let mut holes: Vec<Hole> = self.constants.iter().enumerate().map(constant).collect();
-        holes.extend(self.open.iter().copied().map(Hole::Parameter));
+        let mut plan_parameters: Vec<PlanParameter> = self.constants.iter().enumerate().map(constant).collect();
+        plan_parameters.extend(self.open.iter().copied().map(PlanParameter::Parameter));
         let clocks = self.clocks.lock().unwrap_or_else(PoisonError::into_inner);
-        holes.extend(clocks.iter().copied().map(Hole::Clock));
-        Ok(Opened { plan, holes, unfit })
+        plan_parameters.extend(clocks.iter().copied().map(PlanParameter::Clock));
+        Ok(GenericPlan { plan, plan_parameters, unfit })
     }
 
-    /// Indexes of the parameters that are holes, counted from 0.
-    pub(crate) fn open_parameters(&self) -> &[usize] {
+    /// Indexes of the parameters that are plan parameters, counted from 0.
+    pub(crate) fn generic_parameters(&self) -> &[usize] {
         &self.open
     }
 
-    pub(crate) fn open_constants(&self) -> impl Iterator<Item = usize> {
+    pub(crate) fn generic_constants(&self) -> impl Iterator<Item = usize> {
         self.constants.iter().map(|lifted| lifted.index)
     }
 }
@@ -251,11 +256,11 @@ fn clock_field(clock: Clock) -> FieldRef {
 }
 
 /// Replaces a plan's placeholders by functions, which can be compiled to physical expressions.
-pub(crate) fn holes_as_functions(plan: LogicalPlan) -> Result<LogicalPlan> {
+pub(crate) fn plan_parameters_as_functions(plan: LogicalPlan) -> Result<LogicalPlan> {
     rewrite(plan, &mut |expr| {
         let Expr::Placeholder(Placeholder { id, field: Some(field) }) = &expr else { return Ok(Transformed::no(expr)) };
         Ok(match number_in(id) {
-            Some(number) => Transformed::yes(hole(number, Arc::clone(field)).call(vec![])),
+            Some(number) => Transformed::yes(plan_parameter(number, Arc::clone(field)).call(vec![])),
             None => Transformed::no(expr),
         })
     })
@@ -271,19 +276,19 @@ fn rewrite(plan: LogicalPlan, change: &mut dyn FnMut(Expr) -> Result<Transformed
     rewritten.data()
 }
 
-/// The placeholder of a hole. It has the same text as the function that replaces it, since columns are named after
+/// The placeholder of a plan parameter. It has the same text as the function that replaces it, since columns are named after
 /// expressions.
 fn placeholder(number: usize, field: Field) -> Expr {
-    Expr::Placeholder(Placeholder { id: format!("hole{number}()"), field: Some(Arc::new(field)) })
+    Expr::Placeholder(Placeholder { id: format!("plan_parameter{number}()"), field: Some(Arc::new(field)) })
 }
 
 fn number_in(id: &str) -> Option<usize> {
-    id.strip_prefix("hole")?.strip_suffix("()")?.parse().ok()
+    id.strip_prefix("plan_parameter")?.strip_suffix("()")?.parse().ok()
 }
 
-/// Collects the types of the holes while the plan is traversed.
+/// Collects the types of the plan parameters while the plan is traversed.
 struct Found<'a, 'b> {
-    opening: &'a Opening<'b>,
+    generic: &'a GenericPlanBuilder<'b>,
     /// How each replaced constant is read, by its position among the replaced ones.
     readings: BTreeMap<usize, Reading>,
     unfit: BTreeSet<usize>,
@@ -294,7 +299,7 @@ impl Found<'_, '_> {
         match &expr {
             Expr::Placeholder(Placeholder { id, field }) => {
                 let number = id.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok());
-                let parameters = self.opening.parameters.len();
+                let parameters = self.generic.parameters.len();
                 Ok(match number {
                     Some(number) if (1..=parameters).contains(&number) => Transformed::yes(self.parameter(number - 1)),
                     Some(number) if number > parameters => {
@@ -315,10 +320,10 @@ impl Found<'_, '_> {
     }
 
     fn parameter(&self, index: usize) -> Expr {
-        let value = &self.opening.parameters[index];
-        match self.opening.open.iter().position(|open| *open == index) {
+        let value = &self.generic.parameters[index];
+        match self.generic.open.iter().position(|open| *open == index) {
             Some(position) => {
-                let number = self.opening.constants.len() + position;
+                let number = self.generic.constants.len() + position;
                 placeholder(number, Field::new("lit", value.data_type(), false))
             }
             None => Expr::Literal(value.clone(), None),
@@ -326,10 +331,10 @@ impl Found<'_, '_> {
     }
 
     fn constant(&mut self, number: usize, field: Option<&FieldRef>) -> Expr {
-        let Some(lifted) = self.opening.constants.get(number) else {
+        let Some(lifted) = self.generic.constants.get(number) else {
             return Expr::Literal(ScalarValue::Null, None);
         };
-        let (reading, hole_field) = match &lifted.what {
+        let (reading, plan_parameter_field) = match &lifted.what {
             What::Number(number) => (Reading::Number(*number), number.field()),
             What::Cast(sql_type) => (Reading::Typed(sql_type.clone()), sql_type.field("lit", false)),
             What::Text => match field.and_then(text_reading) {
@@ -343,7 +348,7 @@ impl Found<'_, '_> {
         if self.readings.insert(number, reading.clone()).is_some_and(|before| before != reading) {
             self.unfit.insert(lifted.index);
         }
-        placeholder(number, hole_field)
+        placeholder(number, plan_parameter_field)
     }
 }
 
@@ -361,19 +366,19 @@ fn text_reading(field: &FieldRef) -> Option<(Reading, Field)> {
 
 /// Gives replaced texts beside operators the types that the texts themselves would get.
 #[derive(Debug)]
-pub(crate) struct HoleTypes {
+pub(crate) struct PlanParameterTypes {
     /// Number of the client's parameters. Placeholders with higher numbers are replaced constants.
     pub parameters: usize,
 }
 
-impl HoleTypes {
+impl PlanParameterTypes {
     fn is_untyped(&self, expr: &Expr) -> bool {
         let Expr::Placeholder(Placeholder { id, field: None }) = expr else { return false };
         id.strip_prefix('$').and_then(|digits| digits.parse::<usize>().ok()).is_some_and(|n| n > self.parameters)
     }
 }
 
-impl ExprPlanner for HoleTypes {
+impl ExprPlanner for PlanParameterTypes {
     fn plan_binary_op(&self, mut expr: RawBinaryExpr, schema: &DFSchema) -> Result<PlannerResult<RawBinaryExpr>> {
         let (left, right) = (self.is_untyped(&expr.left), self.is_untyped(&expr.right));
         if left == right {
@@ -391,7 +396,7 @@ impl ExprPlanner for HoleTypes {
 
 /// Replaces constants in a tree by placeholders.
 struct Lift<'a> {
-    cut: &'a Cut,
+    fingerprint: &'a Fingerprint,
     held: &'a BTreeSet<usize>,
     /// Number of the first new placeholder.
     first: usize,
@@ -481,15 +486,15 @@ impl Lift<'_> {
             _ => {}
         }
         let Some((value, cast)) = constant_of(expr) else { return ControlFlow::Continue(()) };
-        let Some(index) = self.cut.constant_at(offset_of(self.cut.text(), value.span.start)) else {
+        let Some(index) = self.fingerprint.constant_at(offset_of(self.fingerprint.text(), value.span.start)) else {
             return ControlFlow::Break(());
         };
         let what = match (&value.value, cast) {
-            (Value::Number(written, _), _) if self.cut.written(index) == written => match Number::of(written) {
+            (Value::Number(written, _), _) if self.fingerprint.written(index) == written => match Number::of(written) {
                 Some(number) => What::Number(number),
                 None => return ControlFlow::Break(()),
             },
-            (Value::SingleQuotedString(text), cast) if self.cut.unquoted(index) == text.as_str() => {
+            (Value::SingleQuotedString(text), cast) if self.fingerprint.unquoted(index) == text.as_str() => {
                 cast.map_or(What::Text, What::Cast)
             }
             _ => return ControlFlow::Break(()),
@@ -556,11 +561,11 @@ mod tests {
     use super::*;
 
     fn lifted(text: &str) -> (String, Vec<usize>) {
-        let cut = Cut::of(text).unwrap();
+        let fingerprint = Fingerprint::of(text).unwrap();
         let mut query = (*parse_query_text(text).unwrap()).clone();
         let parameters = [ScalarValue::Int32(Some(1)), ScalarValue::Int32(None)];
-        let opening = Opening::lift(&mut query, &cut, &parameters, &BTreeSet::new()).unwrap();
-        (query.to_string(), opening.open_parameters().to_vec())
+        let generic = GenericPlanBuilder::lift(&mut query, &fingerprint, &parameters, &BTreeSet::new()).unwrap();
+        (query.to_string(), generic.generic_parameters().to_vec())
     }
 
     #[test]
@@ -589,10 +594,10 @@ mod tests {
     }
 
     #[test]
-    fn parameters_are_holes_where_they_stand_beside_columns_only() {
+    fn parameters_are_plan_parameters_where_they_stand_beside_columns_only() {
         assert_eq!(lifted("SELECT 1 FROM t WHERE a = $1 AND b IN ($1, 5)").1, [0]);
         assert_eq!(lifted("SELECT $1 FROM t WHERE a = $1").1, [0_usize; 0]);
-        // The second parameter is NULL, which is never a hole.
+        // The second parameter is NULL, which is never a plan parameter.
         assert_eq!(lifted("SELECT 1 FROM t WHERE a = $2").1, [0_usize; 0]);
     }
 

@@ -18,8 +18,11 @@ use super::cursors::{close, declare, fetch};
 use super::ddl::{identifier, object_name};
 use super::definitions::{alter_object, changes_owner, comment_on, create_type};
 use super::dialect::Postgres;
+use super::discard::{discard, unlisten};
+use super::extensions::create_extension;
 use super::hypertable::find_call;
-use super::savepoints::{create_extension, discard, lock, release, rollback_to, savepoint, unlisten};
+use super::lock_table::lock;
+use super::savepoints::{release, rollback_to, savepoint};
 use super::statement::{
     CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Isolation, Name, NewObject, OnCommit, Query,
     SetValue, Statement, TransactionModes,
@@ -50,7 +53,7 @@ impl Query {
         if let Some(tree) = self.tree.get() {
             return Ok(Arc::clone(tree));
         }
-        let tree = interruptible(|| parse_query_text(self.cut().map_or("", |cut| cut.text())))?;
+        let tree = interruptible(|| parse_query_text(self.fingerprint().map_or("", |fingerprint| fingerprint.text())))?;
         Ok(Arc::clone(self.tree.get_or_init(|| tree)))
     }
 }
@@ -259,7 +262,7 @@ fn create_object(cursor: &mut Cursor) -> Result<Statement, SqlError> {
         Ok(Statement::CreateObject(create.into()))
     };
     match parse_sql(text, cursor.rest())? {
-        ast::Statement::CreateIndex(index) => Ok(Statement::ChangeTable(table_change::create_index(index)?.into())),
+        ast::Statement::CreateIndex(index) => Ok(Statement::AlterTable(table_change::create_index(index)?.into())),
         ast::Statement::CreateView(view) if view.materialized => {
             Err(SqlError::unsupported("CREATE MATERIALIZED VIEW is not supported"))
         }

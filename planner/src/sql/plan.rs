@@ -63,7 +63,7 @@ use super::functions::session::{self, Clock};
 use super::functions::{advisory, record, untyped};
 use super::gap_filling::{GapFilling, bound_parameters};
 use super::guards::guard_plan;
-use super::holes::{HoleTypes, Opening};
+use super::holes::{GenericPlanBuilder, PlanParameterTypes};
 use super::identifiers::{Identifiers, Objects, write_out};
 use super::lateral_sets::LateralSets;
 use super::long_lists::halve_long_lists;
@@ -291,9 +291,9 @@ pub(crate) struct Planning<'a> {
     relation_planners: [Arc<dyn RelationPlanner>; 1],
     /// Values of the parameters; `None` while the statement is only described.
     values: Option<&'a [ScalarValue]>,
-    /// The holes, if the plan is to be cached. Then the plan must not contain anything that is valid for this statement
+    /// The plan parameters, if the plan is to be cached. Then the plan must not contain anything that is valid for this statement
     /// only.
-    opening: Option<&'a Opening<'a>>,
+    generic: Option<&'a GenericPlanBuilder<'a>>,
     /// Numbers of the parameters that are arguments of set-returning functions, with their types where the function
     /// determines them. Those parameters do not appear in the plan.
     arguments: Mutex<BTreeMap<usize, Option<SqlType>>>,
@@ -313,7 +313,7 @@ impl<'a> Planning<'a> {
             planners,
             relation_planners: [Arc::new(IndependentRelations::default())],
             values: None,
-            opening: None,
+            generic: None,
             arguments: Mutex::default(),
             bound: Bound::default(),
         }
@@ -325,12 +325,12 @@ impl<'a> Planning<'a> {
         self
     }
 
-    /// Plans a query with holes. Its tree has `parameters` placeholders of the client; all further ones are replaced
+    /// Plans a query with plan parameters. Its tree has `parameters` placeholders of the client; all further ones are replaced
     /// constants.
-    pub(crate) fn with_holes(mut self, opening: &'a Opening<'a>, parameters: usize) -> Self {
-        self.opening = Some(opening);
+    pub(crate) fn with_plan_parameters(mut self, generic: &'a GenericPlanBuilder<'a>, parameters: usize) -> Self {
+        self.generic = Some(generic);
         // First, since it sets types on which the other planners depend.
-        self.planners.insert(0, Arc::new(HoleTypes { parameters }));
+        self.planners.insert(0, Arc::new(PlanParameterTypes { parameters }));
         self
     }
 
@@ -387,7 +387,7 @@ impl<'a> Planning<'a> {
         let settled = from::settle(query, &PlannedColumns { planning: self, types })?;
         let rewritten = || rewrite_query(settled.as_ref().unwrap_or(query));
         match self.rewritten_query(rewritten()?, types) {
-            Err(error) if is_field_access(&error) && self.opening.is_none() => {
+            Err(error) if is_field_access(&error) && self.generic.is_none() => {
                 let mut query = rewritten()?;
                 set_apart(&mut query);
                 Ok(self.rewritten_query(query, types).map_err(|_| error)?)
@@ -398,7 +398,7 @@ impl<'a> Planning<'a> {
                     prefer_accessors(&mut query);
                     self.rewritten_query(rewrite_query(&query)?, types).map_err(|_| error)
                 }
-                error if error.sqlstate == AMBIGUOUS_COLUMN && self.opening.is_none() => {
+                error if error.sqlstate == AMBIGUOUS_COLUMN && self.generic.is_none() => {
                     let mut query = rewritten()?;
                     if !hide_repeated_names(&mut query) {
                         return Err(error);
@@ -408,7 +408,7 @@ impl<'a> Planning<'a> {
                 }
                 error => Err(error),
             },
-            Ok(plan) if self.opening.is_none() && lacks_sort_keys(&plan)? => {
+            Ok(plan) if self.generic.is_none() && lacks_sort_keys(&plan)? => {
                 let mut query = rewritten()?;
                 carry_sort_keys(&mut query)?;
                 Ok(self.rewritten_query(query, types)?)
@@ -521,7 +521,7 @@ impl<'a> Planning<'a> {
 
     /// The query of a view, as a table.
     fn view_source(&self, view: &View, name: &TableReference) -> Result<Arc<dyn TableSource>, SqlError> {
-        if self.opening.is_some() {
+        if self.generic.is_some() {
             return Err(SqlError::unsupported("a view may stand for another query when the plan is used again"));
         }
         let query = parse_query_text(&view.query)?;
@@ -759,7 +759,7 @@ impl ContextProvider for Planning<'_> {
     }
 
     fn get_table_function_source(&self, name: &str, args: Vec<Expr>) -> Result<Arc<dyn TableSource>> {
-        if self.opening.is_some() {
+        if self.generic.is_some() {
             return plan_err!("the rows of {name} are made for one statement");
         }
         if let Some(function) = SetFunction::find(name) {
@@ -817,13 +817,13 @@ impl ContextProvider for Planning<'_> {
         if HIDDEN_FUNCTIONS.contains(&name) {
             return None;
         }
-        if let Some(opening) = self.opening
+        if let Some(generic) = self.generic
             && session::is_known(name)
         {
-            // Only clocks have holes. The values of other session functions would become part of the cached plan.
-            return Clock::find(name).map(|clock| opening.clock(clock));
+            // Only clocks have plan parameters. The values of other session functions would become part of the cached plan.
+            return Clock::find(name).map(|clock| generic.clock(clock));
         }
-        if self.opening.is_some() {
+        if self.generic.is_some() {
             // Stable functions may return the start time of a statement, which a cached plan would repeat later.
             let function = self.base.scalar_functions().get(name);
             return function.filter(|function| function.signature().volatility != Volatility::Stable).cloned();

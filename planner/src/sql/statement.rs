@@ -17,7 +17,7 @@ use super::change::Change;
 use super::code::statement::CodeStatement;
 use super::constraints::ConstraintSpec;
 use super::continuous::ContinuousStatement;
-use super::cut::Cut;
+use super::cut::Fingerprint;
 use super::insert_values::Values;
 use super::locking::LockingQuery;
 use super::returning::Returning;
@@ -64,9 +64,9 @@ pub enum Statement {
     ComputedCall(Arc<ComputedCall>),
     Continuous(Arc<ContinuousStatement>),
     /// `SET (timescaledb.compress ...)`.
-    AlterTable(Arc<AlterTable>),
+    AlterCompression(Arc<AlterCompression>),
     /// Every other ALTER TABLE, and CREATE INDEX.
-    ChangeTable(Arc<TableChange>),
+    AlterTable(Arc<TableChange>),
     CreateObject(Arc<CreateObject>),
     DropObjects(Arc<DropObjects>),
     AlterObject(Arc<AlterObject>),
@@ -187,29 +187,29 @@ pub struct LockTables {
 #[derive(Clone, Debug)]
 pub struct Query {
     /// The text, split into shape and constants. `None` if the text has no shape; such a query is planned each time.
-    cut: Option<Arc<Cut>>,
+    fingerprint: Option<Arc<Fingerprint>>,
     pub(super) tree: Arc<OnceLock<Arc<ast::Query>>>,
 }
 
 impl Query {
     /// `text` must be the text of this query alone.
     pub(crate) fn read(text: &str, tree: Arc<ast::Query>) -> Self {
-        Self { cut: Cut::of(text).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
+        Self { fingerprint: Fingerprint::of(text).map(Arc::new), tree: Arc::new(OnceLock::from(tree)) }
     }
 
     /// A query that has no text of its own.
     pub(crate) fn of_tree(tree: Arc<ast::Query>) -> Self {
-        Self { cut: None, tree: Arc::new(OnceLock::from(tree)) }
+        Self { fingerprint: None, tree: Arc::new(OnceLock::from(tree)) }
     }
 
     /// A query whose text was not parsed. A query of the same shape must have been parsed before, which proves the
     /// syntax valid.
-    pub(crate) fn unread(cut: Cut) -> Self {
-        Self { cut: Some(Arc::new(cut)), tree: Arc::default() }
+    pub(crate) fn unread(fingerprint: Fingerprint) -> Self {
+        Self { fingerprint: Some(Arc::new(fingerprint)), tree: Arc::default() }
     }
 
-    pub(crate) fn cut(&self) -> Option<&Arc<Cut>> {
-        self.cut.as_ref()
+    pub(crate) fn fingerprint(&self) -> Option<&Arc<Fingerprint>> {
+        self.fingerprint.as_ref()
     }
 }
 
@@ -447,7 +447,7 @@ impl Dropped {
 
 /// `ALTER TABLE ... SET (timescaledb.compress ...)`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct AlterTable {
+pub struct AlterCompression {
     pub table: Name,
     pub if_exists: bool,
     pub options: CompressionOptions,

@@ -2,8 +2,8 @@
 
 use super::{ConvertError, convert_all, error, into_all, narrow, required};
 use crate::catalog::{
-    CatalogDelta, Cell, Chunk, ChunkState, Dimension, Division, Hypertable, Node, NodeRole, NodeState, Noun, NounKey,
-    PastInterval, PlacementGroup, Setting, SpaceDimension, Standing, Table, TableKind,
+    CatalogDelta, CatalogObject, CatalogObjectKey, Cell, Chunk, ChunkState, Dimension, Division, Hypertable, Node,
+    NodeRole, NodeState, PastInterval, PlacementGroup, Setting, SpaceDimension, Standing, Table, TableKind,
 };
 use crate::compression::{Compression, OrderBy};
 use crate::ids::{
@@ -454,32 +454,32 @@ impl TryFrom<wire::Setting> for Setting {
     }
 }
 
-impl From<Noun> for wire::Noun {
-    fn from(noun: Noun) -> Self {
-        use wire::noun::Noun as Wire;
-        let noun = match noun {
-            Noun::Table(table) => Wire::Table(table.into()),
-            Noun::Group(group) => Wire::Group(group.into()),
-            Noun::Chunk(chunk) => Wire::Chunk(chunk.into()),
-            Noun::Node(node) => Wire::Node(node.into()),
-            Noun::Setting(setting) => Wire::Setting(setting.into()),
-            Noun::Object(object) => Wire::Object(object.into()),
-            Noun::Role(role) => Wire::Role(role.into()),
-            Noun::Access(access) => Wire::Access(access.into()),
-            Noun::Workspace(workspace) => Wire::Workspace(workspace.into()),
-            Noun::Comment(comment) => Wire::Comment(comment.into()),
-            Noun::Job(job) => Wire::Job(job.into()),
+impl From<CatalogObject> for wire::CatalogObject {
+    fn from(catalog_object: CatalogObject) -> Self {
+        use wire::catalog_object::CatalogObject as Wire;
+        let catalog_object = match catalog_object {
+            CatalogObject::Table(table) => Wire::Table(table.into()),
+            CatalogObject::Group(group) => Wire::Group(group.into()),
+            CatalogObject::Chunk(chunk) => Wire::Chunk(chunk.into()),
+            CatalogObject::Node(node) => Wire::Node(node.into()),
+            CatalogObject::Setting(setting) => Wire::Setting(setting.into()),
+            CatalogObject::Object(object) => Wire::Object(object.into()),
+            CatalogObject::Role(role) => Wire::Role(role.into()),
+            CatalogObject::Access(access) => Wire::Access(access.into()),
+            CatalogObject::Workspace(workspace) => Wire::Workspace(workspace.into()),
+            CatalogObject::Comment(comment) => Wire::Comment(comment.into()),
+            CatalogObject::Job(job) => Wire::Job(job.into()),
         };
-        Self { noun: Some(noun) }
+        Self { catalog_object: Some(catalog_object) }
     }
 }
 
-impl TryFrom<wire::Noun> for Noun {
+impl TryFrom<wire::CatalogObject> for CatalogObject {
     type Error = ConvertError;
 
-    fn try_from(wire: wire::Noun) -> Result<Self, ConvertError> {
-        use wire::noun::Noun as Wire;
-        Ok(match required(wire.noun, "noun")? {
+    fn try_from(wire: wire::CatalogObject) -> Result<Self, ConvertError> {
+        use wire::catalog_object::CatalogObject as Wire;
+        Ok(match required(wire.catalog_object, "catalog object")? {
             Wire::Table(table) => Self::Table(table.try_into()?),
             Wire::Group(group) => Self::Group(group.try_into()?),
             Wire::Chunk(chunk) => Self::Chunk(chunk.try_into()?),
@@ -495,34 +495,34 @@ impl TryFrom<wire::Noun> for Noun {
     }
 }
 
-impl From<NounKey> for wire::NounKey {
-    fn from(key: NounKey) -> Self {
-        use wire::noun_key::Key as Wire;
+impl From<CatalogObjectKey> for wire::CatalogObjectKey {
+    fn from(key: CatalogObjectKey) -> Self {
+        use wire::catalog_object_key::Key as Wire;
         let key = match key {
-            NounKey::Table(id) => Wire::Table(id.0),
-            NounKey::Group(id) => Wire::Group(id.0),
-            NounKey::Chunk(id) => Wire::Chunk(id.0),
-            NounKey::Node(id) => Wire::Node(id.0),
-            NounKey::Setting(name) => Wire::Setting(name),
-            NounKey::Object(oid) => Wire::Object(oid),
-            NounKey::Role(role) => Wire::Role(role.0),
-            NounKey::Access(object) => Wire::Access(object),
-            NounKey::Workspace(oid) => Wire::Workspace(oid),
-            NounKey::Comment(object, column) => {
+            CatalogObjectKey::Table(id) => Wire::Table(id.0),
+            CatalogObjectKey::Group(id) => Wire::Group(id.0),
+            CatalogObjectKey::Chunk(id) => Wire::Chunk(id.0),
+            CatalogObjectKey::Node(id) => Wire::Node(id.0),
+            CatalogObjectKey::Setting(name) => Wire::Setting(name),
+            CatalogObjectKey::Object(oid) => Wire::Object(oid),
+            CatalogObjectKey::Role(role) => Wire::Role(role.0),
+            CatalogObjectKey::Access(object) => Wire::Access(object),
+            CatalogObjectKey::Workspace(oid) => Wire::Workspace(oid),
+            CatalogObjectKey::Comment(object, column) => {
                 Wire::Comment(wire::Comment { object, column: column.0.into(), text: String::new() })
             }
-            NounKey::Job(job) => Wire::Job(job.0),
+            CatalogObjectKey::Job(job) => Wire::Job(job.0),
         };
         Self { key: Some(key) }
     }
 }
 
-impl TryFrom<wire::NounKey> for NounKey {
+impl TryFrom<wire::CatalogObjectKey> for CatalogObjectKey {
     type Error = ConvertError;
 
-    fn try_from(wire: wire::NounKey) -> Result<Self, ConvertError> {
-        use wire::noun_key::Key as Wire;
-        Ok(match required(wire.key, "key of a noun")? {
+    fn try_from(wire: wire::CatalogObjectKey) -> Result<Self, ConvertError> {
+        use wire::catalog_object_key::Key as Wire;
+        Ok(match required(wire.key, "key of a catalog object")? {
             Wire::Table(id) => Self::Table(TableId(id)),
             Wire::Group(id) => Self::Group(GroupId(id)),
             Wire::Chunk(id) => Self::Chunk(ChunkId(id)),
@@ -583,8 +583,8 @@ mod tests {
     use crate::constraint::{Constraint, ConstraintKind, ForeignKey, Generated, GeneratedKind, Key, ReferenceAction};
     use crate::object::{Object, ObjectKind, Sequence, View};
 
-    fn object(kind: ObjectKind) -> Noun {
-        Noun::Object(Object { oid: 16_500, namespace: "public".into(), name: "o".into(), kind })
+    fn object(kind: ObjectKind) -> CatalogObject {
+        CatalogObject::Object(Object { oid: 16_500, namespace: "public".into(), name: "o".into(), kind })
     }
 
     fn constraints() -> Vec<Constraint> {
@@ -642,7 +642,7 @@ mod tests {
         }
     }
 
-    fn nouns() -> Vec<Noun> {
+    fn catalog_objects() -> Vec<CatalogObject> {
         let hypertable = Hypertable {
             id: 1,
             time_column: ColumnId(1),
@@ -691,9 +691,9 @@ mod tests {
         };
         let dropping = Chunk { state: ChunkState::Dropping, followers: vec![], ..chunk.clone() };
         vec![
-            Noun::Table(table(TableKind::Reference)),
-            Noun::Table(table(TableKind::Hypertable(hypertable))),
-            Noun::Group(PlacementGroup {
+            CatalogObject::Table(table(TableKind::Reference)),
+            CatalogObject::Table(table(TableKind::Hypertable(hypertable))),
+            CatalogObject::Group(PlacementGroup {
                 id: GroupId(3),
                 key: "text:16".into(),
                 origin: GroupId(2),
@@ -702,12 +702,12 @@ mod tests {
                 replication_factor: 2,
                 slots: vec![vec![NodeId(4), NodeId(5)], vec![], vec![NodeId(5)]],
             }),
-            Noun::Chunk(chunk),
-            Noun::Chunk(dropping),
-            Noun::Node(Node { state: NodeState::Live, ..node.clone() }),
-            Noun::Node(node),
-            Noun::Node(access),
-            Noun::Setting(Setting { name: "timezone".into(), value: "UTC".into() }),
+            CatalogObject::Chunk(chunk),
+            CatalogObject::Chunk(dropping),
+            CatalogObject::Node(Node { state: NodeState::Live, ..node.clone() }),
+            CatalogObject::Node(node),
+            CatalogObject::Node(access),
+            CatalogObject::Setting(Setting { name: "timezone".into(), value: "UTC".into() }),
             object(ObjectKind::Schema),
             object(ObjectKind::View(View {
                 query: "SELECT 1".into(),
@@ -724,16 +724,17 @@ mod tests {
     }
 
     #[test]
-    fn every_noun_survives_the_round_trip() {
-        for noun in nouns() {
-            assert_eq!(Noun::try_from(wire::Noun::from(noun.clone())), Ok(noun));
+    fn every_catalog_object_survives_the_round_trip() {
+        for catalog_object in catalog_objects() {
+            assert_eq!(CatalogObject::try_from(wire::CatalogObject::from(catalog_object.clone())), Ok(catalog_object));
         }
     }
 
     #[test]
     fn deltas_with_every_key_survive_the_round_trip() {
-        let removed: Vec<_> = nouns().iter().map(Noun::key).collect();
-        let delta = CatalogDelta { from: CatalogVersion(1), to: CatalogVersion(u64::MAX), changed: nouns(), removed };
+        let removed: Vec<_> = catalog_objects().iter().map(CatalogObject::key).collect();
+        let delta =
+            CatalogDelta { from: CatalogVersion(1), to: CatalogVersion(u64::MAX), changed: catalog_objects(), removed };
         assert_eq!(CatalogDelta::try_from(wire::CatalogDelta::from(delta.clone())), Ok(delta));
         let cell = Cell { table: TableId(1), slot: Slot(2), start: TimeUs(-3) };
         assert_eq!(Cell::try_from(wire::Cell::from(cell)), Ok(cell));
@@ -741,8 +742,8 @@ mod tests {
 
     #[test]
     fn what_is_missing_or_out_of_range_is_an_error() {
-        assert!(Noun::try_from(wire::Noun::default()).is_err());
-        assert!(NounKey::try_from(wire::NounKey::default()).is_err());
+        assert!(CatalogObject::try_from(wire::CatalogObject::default()).is_err());
+        assert!(CatalogObjectKey::try_from(wire::CatalogObjectKey::default()).is_err());
         assert!(Table::try_from(wire::Table::default()).is_err());
         assert!(Chunk::try_from(wire::Chunk::default()).is_err());
         assert!(Node::try_from(wire::Node { role: 99, state: 1, ..Default::default() }).is_err());

@@ -229,7 +229,7 @@ impl TryFrom<wire::ChangeDimensions> for ChangeDimensions {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::catalog::Noun;
+    use crate::catalog::CatalogObject;
     use crate::command::{Command, Reply};
     use crate::job::no_time;
 
@@ -265,8 +265,8 @@ mod tests {
 
     #[test]
     fn jobs_and_their_commands_survive_the_round_trip() {
-        let noun = Noun::Job(job());
-        assert_eq!(Noun::try_from(wire::Noun::from(noun.clone())), Ok(noun));
+        let catalog_object = CatalogObject::Job(job());
+        assert_eq!(CatalogObject::try_from(wire::CatalogObject::from(catalog_object.clone())), Ok(catalog_object));
         let id = JobId(1000);
         let (schedule, config) = (job().schedule, "{}".to_owned());
         let alter =

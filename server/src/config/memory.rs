@@ -103,8 +103,8 @@ impl Budgets {
     pub fn sum(&self) -> usize {
         let shard = [self.memtable, self.scans, self.scans, self.rewrites, self.page_cache, self.deletions];
         let shards = shard.into_iter().fold(0, usize::saturating_add).saturating_mul(self.shard_count);
-        let made_texts = meridian_planner::context::made_bytes_max(self.statements);
-        [self.statements, made_texts, self.messages].into_iter().fold(shards, usize::saturating_add)
+        let built_strings = meridian_planner::context::string_bytes_max(self.statements);
+        [self.statements, built_strings, self.messages].into_iter().fold(shards, usize::saturating_add)
     }
 }
 

@@ -1,4 +1,4 @@
-//! The lives of a model run. Each one is an epoch: both shards start, clients and upkeep work, and both shards end
+//! The lives of a model run. Each one is an epoch: both shards start, clients and maintenance work, and both shards end
 //! without warning. The world is the shards' network and catalog.
 
 use std::cell::Cell;
@@ -107,8 +107,8 @@ impl<'a> Life<'a> {
             }
             let writers = try_join_all((0..WRITERS).map(|_| self.write())).map(|written| written.map(drop));
             let readers = [self.read().boxed_local(), self.read().boxed_local()];
-            let upkeep = self.shards.iter().map(|shard| self.keep_up(shard).boxed_local());
-            select_all(upkeep.chain(readers).chain([writers.boxed_local(), self.alter().boxed_local()])).await.0
+            let maintenance = self.shards.iter().map(|shard| self.keep_up(shard).boxed_local());
+            select_all(maintenance.chain(readers).chain([writers.boxed_local(), self.alter().boxed_local()])).await.0
         };
         let cuts = self
             .disks

@@ -83,7 +83,7 @@ async fn add(mut call: Call) -> Result<Row, SqlError> {
             format!("{address} belongs to the cluster already, as \"{}\"", other.name),
         ));
     }
-    invite(call.catalog.upkeep.cluster()?, &name, &address).boxed().await?;
+    invite(call.catalog.maintenance.cluster()?, &name, &address).boxed().await?;
     Ok(call.server_row(&name, &address, &[true; 3]))
 }
 
@@ -152,7 +152,7 @@ async fn ping(mut call: Call) -> Answer {
     let timeout = call.interval()?.filter(|timeout| timeout.months <= 0 && timeout.days <= 0);
     let wait = timeout.map_or(CALL_WAIT, |timeout| Duration::from_nanos(timeout.nanoseconds.try_into().unwrap_or(0)));
     let deadline = tokio::time::Instant::now() + wait.min(CALL_WAIT);
-    Ok(call.catalog.upkeep.cluster()?.data_node_status(node.id, deadline).await.is_ok().into())
+    Ok(call.catalog.maintenance.cluster()?.data_node_status(node.id, deadline).await.is_ok().into())
 }
 
 fn split(address: &str) -> (&str, u16) {

@@ -430,10 +430,12 @@ fn missing(key: &str) -> SqlError {
 
 /// Compresses the chunks that are not compressed, or have got rows since.
 async fn compress(chunks: &[Arc<Chunk>], chunks_max: usize, catalog: &StatementCatalog) -> Result<(), SqlError> {
-    let mut sizes = catalog.upkeep.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
+    let mut sizes = catalog.maintenance.sizes(chunks.iter().map(|chunk| chunk.id).collect()).await?;
     sizes.retain(|_, of| !of.is_compressed || of.has_uncompressed_rows);
     let rewrites = stream::iter(sizes).take(chunks_max).map(|(chunk, of)| {
-        catalog.upkeep.maintain(chunk, if of.is_compressed { Maintenance::Recompress } else { Maintenance::Compress })
+        catalog
+            .maintenance
+            .maintain(chunk, if of.is_compressed { Maintenance::Recompress } else { Maintenance::Compress })
     });
     Ok(rewrites.buffer_unordered(CHUNKS_AT_ONCE).boxed().try_collect::<Vec<_>>().await.map(drop)?)
 }

@@ -29,10 +29,10 @@ use crate::exec::source::{ClusterSource, ReadStamp};
 use crate::outcome::Outcome;
 use crate::session::Session;
 use crate::session::constraints::{keys_of, referring};
-use crate::session::keeper::Keeper;
+use crate::session::keeper::ConstraintChecker;
 use crate::session::returning::{Written, returned_columns};
 use crate::session::sink::commit_own;
-use crate::session::transaction::Moment;
+use crate::session::transaction::StatementSnapshot;
 use crate::stream::{cancellable, start};
 
 /// Limits of a statement's broadcast rows. Every shard gets a copy, and builds a hash table of some 80 bytes a row.
@@ -158,13 +158,13 @@ impl Session {
         asked: &Asked<'_>,
         found: &SearchPlan,
         pushed: &Pushed,
-        mut moment: Moment,
+        mut snapshot: StatementSnapshot,
     ) -> Result<(u64, Option<Outcome>), SqlError> {
         let Asked { change, ref table, catalog, cancel, .. } = *asked;
-        self.renew(&mut moment);
+        self.renew(&mut snapshot);
         let (mut own, mut row_count, mut outcome) = (None, 0, None);
         let transaction = self.writes(&mut own).id();
-        let stamp = ReadStamp { own: Some((transaction, moment.unseen)), ..self.read_stamp(&moment) };
+        let stamp = ReadStamp { own: Some((transaction, snapshot.unseen)), ..self.read_stamp(&snapshot) };
         let source = ClusterSource { cluster: self.gateway.cluster.clone(), stamp };
         let memory = MemoryConsumer::new(change.tag()).register(&self.gateway.runtime.memory_pool);
         let mut rounds = Rounds::new(source, &pushed.scan, pushed.change.clone(), Arc::clone(&pushed.returned), memory);
@@ -180,9 +180,9 @@ impl Session {
                 outcome = self.returned_by_nodes(asked, found, rows).await?;
             }
             let is_all = round.is_last && self.transaction.is_none();
-            let mut keeper = self.keeper(own.take(), catalog, moment.command, cancel);
-            let written = write_portions(&mut keeper, table, &round.portions, &moment, is_all).await;
-            own = self.give_back(keeper);
+            let mut checker = self.checker(own.take(), catalog, snapshot.command, cancel);
+            let written = write_portions(&mut checker, table, &round.portions, &snapshot, is_all).await;
+            own = self.give_back(checker);
             written?;
             rounds.written();
             if round.is_last {
@@ -207,19 +207,19 @@ impl Session {
 }
 
 async fn write_portions(
-    keeper: &mut Keeper,
+    checker: &mut ConstraintChecker,
     table: &Arc<Table>,
     portions: &[wire::Portion],
-    moment: &Moment,
+    snapshot: &StatementSnapshot,
     is_all: bool,
 ) -> Result<(), SqlError> {
     // All transactions lock chunks in the same order, which avoids most deadlocks.
     for portion in portions {
         let lock = Lock { portion: Some(portion.id), ..Lock::default() };
-        cancellable(&keeper.cancel, keeper.writes.lock(ChunkId(portion.chunk), lock, moment.snapshot, keeper.wait))
+        cancellable(&checker.cancel, checker.writes.lock(ChunkId(portion.chunk), lock, snapshot.ts, checker.wait))
             .await?;
     }
-    Ok(keeper.writes.write_portions(table, portions, moment.stamp(), is_all).await?)
+    Ok(checker.writes.write_portions(table, portions, snapshot.stamp(), is_all).await?)
 }
 
 fn locked_key(table: &Table, constraint: &Constraint, key: &Key) -> wire::LockedKey {

@@ -66,8 +66,9 @@ impl Session {
     ) -> Result<(), SqlError> {
         let Some(condition) = trigger.condition.as_deref().map(Sql::expression) else { return Ok(()) };
         let frame = rows_frame(table, catalog)?;
-        for hole in self.holes(&frame, &condition)?.iter() {
-            let (row, event) = [("OLD", TriggerEvent::Insert), ("NEW", TriggerEvent::Delete)][hole.reference.variable];
+        for placeholder in self.placeholders(&frame, &condition)?.iter() {
+            let (row, event) =
+                [("OLD", TriggerEvent::Insert), ("NEW", TriggerEvent::Delete)][placeholder.reference.variable];
             if trigger.fires_on(event) || !trigger.is_for_rows {
                 return Err(SqlError::new(
                     INVALID_OBJECT_DEFINITION,
@@ -138,12 +139,18 @@ impl Session {
             if let Some(condition) = &mut trigger.condition {
                 let (sql, frame) = (Sql::expression(condition), rows_frame(table, &catalog)?);
                 let start = sql.text.len() - condition.len();
-                for hole in
-                    self.holes(&frame, &sql)?.iter().rev().filter(|hole| hole.reference.field.as_deref() == Some(from))
+                for placeholder in self
+                    .placeholders(&frame, &sql)?
+                    .iter()
+                    .rev()
+                    .filter(|placeholder| placeholder.reference.field.as_deref() == Some(from))
                 {
-                    let renamed =
-                        format!("{}.{}", frame.variables[hole.reference.variable].names[0], quote_identifier(to));
-                    condition.replace_range(hole.range.start - start..hole.range.end - start, &renamed);
+                    let renamed = format!(
+                        "{}.{}",
+                        frame.variables[placeholder.reference.variable].names[0],
+                        quote_identifier(to)
+                    );
+                    condition.replace_range(placeholder.range.start - start..placeholder.range.end - start, &renamed);
                 }
             }
             if trigger != *old {

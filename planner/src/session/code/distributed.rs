@@ -45,12 +45,13 @@ impl Session {
         for statement in &statements {
             let targets = if self.runs_by_node(statement) { nodes.iter().map(Some).collect() } else { vec![None] };
             // One snapshot, so that a row that an UPDATE moves to another node is not changed again there.
-            let moment = if targets.len() > 1 { Some(self.moment(&self.code.cancel()).await?) } else { None };
+            let snapshot =
+                if targets.len() > 1 { Some(self.statement_snapshot(&self.code.cancel()).await?) } else { None };
             for target in targets {
                 self.end_run(false).await?;
                 let open = self.open_mut()?;
                 let (mark, before) = (open.mark(), open.pinned.clone());
-                open.pinned = moment.clone().or(before.clone());
+                open.pinned = snapshot.clone().or(before.clone());
                 self.code.level.node = target.map(|(id, _)| *id);
                 let result = self.run_nested(statement).await;
                 (self.code.level.node, self.open_mut()?.pinned) = (None, before);

@@ -31,7 +31,7 @@ use crate::session::Session;
 use crate::sql::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use crate::sql::code::literal;
 use crate::sql::code::program::{OnConflict, Source, Sql};
-use crate::sql::code::template::{Hole, Scope, Usage, holes_of};
+use crate::sql::code::template::{Placeholder, Scope, Usage, placeholders_of};
 use crate::sql::plan::Relations;
 use crate::sql::statement::{Name, Statement};
 use crate::sql::syntax::parse_query_text;
@@ -136,7 +136,7 @@ impl Session {
 
     /// The text of a statement with the values of its variables.
     pub(super) fn filled(&mut self, frame: &Frame, sql: &Sql) -> Result<String, SqlError> {
-        fill(&sql.text, &self.holes(frame, sql)?, frame, self, &mut Datum::literal)
+        fill(&sql.text, &self.placeholders(frame, sql)?, frame, self, &mut Datum::literal)
     }
 
     pub(super) async fn run_source(&mut self, frame: &Frame, source: &Source) -> Result<Rows, SqlError> {
@@ -155,34 +155,34 @@ impl Session {
                     columns: &|_| Vec::new(),
                     on_conflict: OnConflict::Variable,
                 };
-                fill(&text, &interruptible(|| holes_of(&text, &scope))?, &values, self, &mut Datum::literal)?
+                fill(&text, &interruptible(|| placeholders_of(&text, &scope))?, &values, self, &mut Datum::literal)?
             }
         };
         self.run_text(&text).await
     }
 
-    pub(super) fn holes(&mut self, frame: &Frame, sql: &Sql) -> Result<Arc<[Hole]>, SqlError> {
-        if let Some(holes) = self.code.cache.holes.get(&sql.id) {
-            return Ok(Arc::clone(holes));
+    pub(super) fn placeholders(&mut self, frame: &Frame, sql: &Sql) -> Result<Arc<[Placeholder]>, SqlError> {
+        if let Some(placeholders) = self.code.cache.placeholders.get(&sql.id) {
+            return Ok(Arc::clone(placeholders));
         }
         let columns = |name: &Name| {
             let fields = self.current_catalog().fields_of_relation(name).unwrap_or_default();
             fields.iter().map(|(name, _)| name.clone()).collect()
         };
         let scope = Scope { variable: &|parts| frame.find(parts), columns: &columns, on_conflict: frame.on_conflict };
-        let holes: Arc<[Hole]> = interruptible(|| holes_of(&sql.text, &scope))?.into();
-        if self.code.cache.holes.len() >= EXPRESSIONS_MAX {
-            self.code.cache.holes.clear();
+        let placeholders: Arc<[Placeholder]> = interruptible(|| placeholders_of(&sql.text, &scope))?.into();
+        if self.code.cache.placeholders.len() >= EXPRESSIONS_MAX {
+            self.code.cache.placeholders.clear();
         }
-        self.code.cache.holes.insert(sql.id, Arc::clone(&holes));
-        Ok(holes)
+        self.code.cache.placeholders.insert(sql.id, Arc::clone(&placeholders));
+        Ok(placeholders)
     }
 
     pub(super) async fn evaluate(&mut self, frame: &Frame, sql: &Sql) -> Result<Value, SqlError> {
-        if let [hole] = &*self.holes(frame, sql)?
-            && hole.range == (SELECT.len()..sql.text.len())
+        if let [placeholder] = &*self.placeholders(frame, sql)?
+            && placeholder.range == (SELECT.len()..sql.text.len())
         {
-            return frame.value(&hole.reference);
+            return frame.value(&placeholder.reference);
         }
         if let Some(datum) = self.evaluate_simple(frame, sql, 1)? {
             return self.record_or_scalar(frame, sql, datum);
@@ -198,10 +198,12 @@ impl Session {
 
     /// Records enter expressions as texts. Finds the record that one such as `coalesce(NEW, OLD)` has chosen.
     fn record_or_scalar(&mut self, frame: &Frame, sql: &Sql, datum: Datum) -> Result<Value, SqlError> {
-        for hole in
-            self.holes(frame, sql)?.iter().filter(|hole| hole.usage == Usage::Whole && hole.reference.field.is_none())
+        for placeholder in self
+            .placeholders(frame, sql)?
+            .iter()
+            .filter(|placeholder| placeholder.usage == Usage::Wplaceholder && placeholder.reference.field.is_none())
         {
-            if let Value::Record(record) = &frame.variables[hole.reference.variable].value
+            if let Value::Record(record) = &frame.variables[placeholder.reference.variable].value
                 && *record.text(&self.format()).values == *datum.values
             {
                 return Ok(Value::Record(record.clone()));
@@ -235,7 +237,7 @@ impl Session {
     /// Evaluates an expression over variables with `rows` values each; `None` if it needs a query.
     pub(super) fn evaluate_simple(&mut self, frame: &Frame, sql: &Sql, rows: usize) -> Result<Option<Datum>, SqlError> {
         let mut inputs = Vec::new();
-        let text = fill(&sql.text, &self.holes(frame, sql)?, frame, self, &mut |datum| {
+        let text = fill(&sql.text, &self.placeholders(frame, sql)?, frame, self, &mut |datum| {
             inputs.push(datum.clone());
             input(inputs.len() - 1, &datum.of)
         })?;
@@ -377,32 +379,32 @@ fn input(place: usize, of: &Type) -> String {
 /// Replaces the variables of a text by what `show` returns for their values.
 fn fill(
     text: &str,
-    holes: &[Hole],
+    placeholders: &[Placeholder],
     frame: &Frame,
     session: &Session,
     show: &mut dyn FnMut(&Datum) -> String,
 ) -> Result<String, SqlError> {
     let (mut filled, mut end) = (String::with_capacity(2 * text.len()), 0);
-    for hole in holes {
-        filled.push_str(&text[end..hole.range.start]);
-        end = hole.range.end;
-        let shown = match frame.value(&hole.reference)? {
-            Value::Record(record) => show_record(&record, hole, &session.format(), show),
+    for placeholder in placeholders {
+        filled.push_str(&text[end..placeholder.range.start]);
+        end = placeholder.range.end;
+        let shown = match frame.value(&placeholder.reference)? {
+            Value::Record(record) => show_record(&record, placeholder, &session.format(), show),
             Value::Scalar(datum) => show(&datum),
         };
         // Without parentheses, a subscript or a word could be read as a part of the type.
         match text[end..].trim_start().chars().next() {
-            Some(next) if next != ',' && next != ')' && hole.usage != Usage::Fields => {
+            Some(next) if next != ',' && next != ')' && placeholder.usage != Usage::Fields => {
                 filled.extend(["(", &shown, ")"])
             }
             _ => filled.push_str(&shown),
         }
         // The arguments of a trigger count from 0.
-        if text[end..].starts_with('[') && &*frame.variables[hole.reference.variable].names[0] == "tg_argv" {
+        if text[end..].starts_with('[') && &*frame.variables[placeholder.reference.variable].names[0] == "tg_argv" {
             filled.push_str("[1 + ");
             end += 1;
         }
-        if let Some(alias) = hole.alias.as_ref().filter(|_| hole.usage != Usage::Fields) {
+        if let Some(alias) = placeholder.alias.as_ref().filter(|_| placeholder.usage != Usage::Fields) {
             filled.extend([" AS ", &quote_identifier(alias)]);
         }
     }
@@ -410,11 +412,16 @@ fn fill(
     Ok(filled)
 }
 
-fn show_record(record: &Record, hole: &Hole, format: &Format, show: &mut dyn FnMut(&Datum) -> String) -> String {
+fn show_record(
+    record: &Record,
+    placeholder: &Placeholder,
+    format: &Format,
+    show: &mut dyn FnMut(&Datum) -> String,
+) -> String {
     let fields = record.fields.iter().map(|(name, _)| name).zip(&record.values);
     let null_if = |is_null: bool| Datum::text((!is_null).then_some(""));
-    match hole.usage {
-        Usage::Fields if hole.alias.is_some() => fields
+    match placeholder.usage {
+        Usage::Fields if placeholder.alias.is_some() => fields
             .map(|(name, value)| format!("{} AS {}", show(value), quote_identifier(name)))
             .collect::<Vec<_>>()
             .join(", "),
@@ -425,6 +432,6 @@ fn show_record(record: &Record, hole: &Hole, format: &Format, show: &mut dyn FnM
         }
         Usage::IsNull => show(&null_if(record.values.iter().all(Datum::is_null))),
         Usage::IsNotNull => show(&null_if(record.is_null || record.values.iter().any(Datum::is_null))),
-        Usage::Whole | Usage::Json => show(&record.text(format)),
+        Usage::Wplaceholder | Usage::Json => show(&record.text(format)),
     }
 }

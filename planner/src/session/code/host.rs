@@ -27,7 +27,7 @@ use crate::exec::catalog::{Overlay, StatementCatalog};
 use crate::exec::code::function::{Calls, Host, Results};
 use crate::outcome::RowStream;
 use crate::session::Session;
-use crate::session::transaction::{Moment, Open};
+use crate::session::transaction::{OpenTransaction, StatementSnapshot};
 use crate::sql::code::calls::calls_any;
 use crate::sql::environment::Environment;
 use crate::sql::errors::canceled;
@@ -93,9 +93,14 @@ impl SessionHost {
             self.session(caller, &Environment { settings: Arc::new(Mutex::new(settings)), ..environment.clone() });
         let (view, command) = (Arc::clone(&catalog.view), CommandId(0));
         // The source has the snapshot and the transaction's own rows.
-        let pinned = Some(Moment { snapshot: Ts(0), version: view.version(), view, command, unseen: command });
+        let pinned = Some(StatementSnapshot { ts: Ts(0), version: view.version(), view, command, unseen: command });
         let overlay = Overlay::clone(&catalog.overlay);
-        session.transaction = Some(Open { started_us: environment.transaction_us, overlay, pinned, ..Open::default() });
+        session.transaction = Some(OpenTransaction {
+            started_us: environment.transaction_us,
+            overlay,
+            pinned,
+            ..OpenTransaction::default()
+        });
         session.code.source = Some(Arc::clone(&catalog.source));
         session
     }
@@ -183,11 +188,11 @@ impl Session {
         self.share_transaction();
         let caller = Caller { cancel: self.code.cancel(), level: self.code.level.clone(), ..Caller::default() };
         let mut other = self.code.host.session(caller, &self.environment());
-        let rest = |open: &Open| Open {
+        let rest = |open: &OpenTransaction| OpenTransaction {
             implicit: open.implicit,
             started_us: open.started_us,
             failed: true,
-            ..Open::default()
+            ..OpenTransaction::default()
         };
         other.transaction = self.transaction.as_ref().map(rest);
         std::mem::swap(&mut self.transaction, &mut other.transaction);

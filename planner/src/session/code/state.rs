@@ -25,9 +25,9 @@ use crate::exec::source::FragmentSource;
 use crate::outcome::Outcome;
 use crate::session::Session;
 use crate::session::savepoints::Mark;
-use crate::session::transaction::{Moment, Open};
+use crate::session::transaction::{OpenTransaction, StatementSnapshot};
 use crate::sql::code::program::{Program, Sql};
-use crate::sql::code::template::Hole;
+use crate::sql::code::template::Placeholder;
 use crate::sql::statement::Statement;
 
 /// Deepest nesting of calls and triggers. Each level holds a plan and its stack.
@@ -88,7 +88,7 @@ pub(super) struct Firing {
 #[derive(Default)]
 pub(super) struct Cache {
     pub bodies: HashMap<u32, Arc<Body>>,
-    pub holes: HashMap<u64, Arc<[Hole]>>,
+    pub placeholders: HashMap<u64, Arc<[Placeholder]>>,
     pub types: HashMap<(u32, String), Declared>,
     /// Expressions by scope and text; `None` for one that needs a query.
     pub expressions: HashMap<(u32, String), Option<Arc<Compiled>>>,
@@ -128,7 +128,7 @@ pub(super) struct Suspended {
     running: Running,
     named: NamedTables,
     results: Vec<(String, Arc<dyn TableProvider>)>,
-    pinned: Option<Moment>,
+    pinned: Option<StatementSnapshot>,
 }
 
 impl SessionHost {
@@ -246,10 +246,10 @@ impl Session {
     }
 
     /// Gives a statement a new number after its code has run, so that its checks see the code's rows.
-    pub(in crate::session) fn renew(&mut self, moment: &mut Moment) {
+    pub(in crate::session) fn renew(&mut self, snapshot: &mut StatementSnapshot) {
         if let Some(open) = self.transaction.as_mut().filter(|_| self.code.running.has_run_code) {
-            open.command = open.command.max(moment.command.0 + 1);
-            moment.command = open.next_command();
+            open.command = open.command.max(snapshot.command.0 + 1);
+            snapshot.command = open.next_command();
         }
     }
 
@@ -276,7 +276,7 @@ impl Session {
         if result.is_ok() {
             result = Box::pin(self.end_run(false)).await.and(result);
         }
-        self.transaction.iter_mut().for_each(Open::settle);
+        self.transaction.iter_mut().for_each(OpenTransaction::settle);
         let Suspended { level, running, named, results, pinned } = suspended;
         (self.code.level, self.code.running, self.named, self.results) = (level, running, named, results);
         self.code.publish();

@@ -26,10 +26,10 @@ use crate::exec::code::datum::{Datum, Fields, Type};
 use crate::session::Session;
 use crate::session::change::{Changed, hashes_of_rows};
 use crate::session::change_column::computed_from;
-use crate::session::keeper::Keeper;
+use crate::session::keeper::ConstraintChecker;
 use crate::session::rows::RowMaker;
-use crate::session::sink::Sink;
-use crate::session::transaction::Moment;
+use crate::session::sink::TableWriter;
+use crate::session::transaction::StatementSnapshot;
 use crate::sql::change::Change;
 use crate::sql::code::program::Sql;
 use crate::sql::statement::Insert;
@@ -46,8 +46,8 @@ pub(in crate::session) enum Write<'a> {
     Truncate,
 }
 
-/// The means of a keeper to fire triggers for the rows that it changes by itself, as for ON CONFLICT.
-pub(in crate::session) struct KeeperCode {
+/// The means of a checker to fire triggers for the rows that it changes by itself, as for ON CONFLICT.
+pub(in crate::session) struct CheckerCode {
     /// The session with the statement's transaction and triggers; `None` if none can fire.
     session: Option<Box<Session>>,
     pending: Vec<(TableId, Option<Arc<HashSet<u128>>>)>,
@@ -213,21 +213,21 @@ impl Session {
     /// Writes new rows with their triggers.
     pub(in crate::session) async fn send_firing(
         &mut self,
-        sink: &mut Sink,
+        writer: &mut TableWriter,
         batch: RecordBatch,
     ) -> Result<(), SqlError> {
-        let (table, none) = (Arc::clone(&sink.table), batch.slice(0, 0));
+        let (table, none) = (Arc::clone(&writer.table), batch.slice(0, 0));
         let length = if batch.num_rows() < 2 || self.firing()?.looks_back(&table) { 1 } else { batch.num_rows() };
         for start in (0..batch.num_rows()).step_by(length) {
             let (.., rows) = self.fire_before(&table, none.clone(), batch.slice(start, length)).await?;
             if rows.num_rows() == 0 {
                 continue;
             }
-            self.renew(&mut sink.moment);
-            self.hold(sink, rows).await?;
+            self.renew(&mut writer.snapshot);
+            self.hold(writer, rows).await?;
             let firing = self.firing()?;
-            sink.held.iter().for_each(|new| firing.note(&table, &none, new));
-            self.send_held(sink, false).await?;
+            writer.held.iter().for_each(|new| firing.note(&table, &none, new));
+            self.send_held(writer, false).await?;
         }
         if self.firing()?.queued_bytes > QUEUE_BYTES_MAX {
             self.fire_queued().await?;
@@ -248,17 +248,17 @@ impl Session {
         &mut self,
         table: &Arc<Table>,
         changed: Changed,
-        moment: &mut Moment,
+        snapshot: &mut StatementSnapshot,
     ) -> Result<Changed, SqlError> {
-        self.renew(moment);
+        self.renew(snapshot);
         if changed.gone.num_rows() == 0 || !self.fires_before(table, event_of(&changed.gone, &changed.come)) {
             return Ok(changed);
         }
         let (catalog, cancel) = (self.firing()?.catalog.clone(), self.code.cancel());
-        let mut keeper = self.keeper(None, &catalog, moment.command, &cancel);
-        let passed = keeper.fire_before(table, changed.gone, changed.come, moment).await;
-        self.give_back(keeper);
-        self.renew(moment);
+        let mut checker = self.checker(None, &catalog, snapshot.command, &cancel);
+        let passed = checker.fire_before(table, changed.gone, changed.come, snapshot).await;
+        self.give_back(checker);
+        self.renew(snapshot);
         let (kept, gone, come) = passed?;
         let mut written = changed.written;
         if written.num_rows() > 0 {
@@ -393,18 +393,18 @@ impl Session {
         Ok(Some(new.values))
     }
 
-    /// Hands the statement's triggers to a keeper, until [`Self::take_keeper_code`].
-    pub(in crate::session) fn keeper_code(&mut self) -> KeeperCode {
+    /// Hands the statement's triggers to a checker, until [`Self::take_checker_code`].
+    pub(in crate::session) fn checker_code(&mut self) -> CheckerCode {
         let changes = |firing: &mut Box<Firing>| firing.events.iter().any(|(_, event)| *event != TriggerEvent::Insert);
         let session = self.code.running.firing.take_if(changes).map(|firing| {
             let mut session = Box::new(self.split());
             session.code.running.firing = Some(firing);
             session
         });
-        KeeperCode { session, pending: self.code.level.pending.clone() }
+        CheckerCode { session, pending: self.code.level.pending.clone() }
     }
 
-    pub(in crate::session) fn take_keeper_code(&mut self, code: KeeperCode) {
+    pub(in crate::session) fn take_checker_code(&mut self, code: CheckerCode) {
         if let Some(mut session) = code.session {
             self.code.running.firing = session.code.running.firing.take();
             self.join(*session);
@@ -412,7 +412,7 @@ impl Session {
     }
 }
 
-impl KeeperCode {
+impl CheckerCode {
     /// Notes replaced or deleted rows for their AFTER triggers.
     pub(in crate::session) fn note(
         &mut self,
@@ -436,7 +436,7 @@ impl KeeperCode {
     }
 }
 
-impl Keeper {
+impl ConstraintChecker {
     /// Like [`Self::fire_before`], for the action of a foreign key over the columns at `positions`. PostgreSQL's
     /// actions are triggers themselves, which scripts tell by `pg_trigger_depth`.
     pub(in crate::session) async fn fire_for_action(
@@ -444,32 +444,32 @@ impl Keeper {
         table: &Arc<Table>,
         positions: &[usize],
         (gone, come): (RecordBatch, RecordBatch),
-        moment: &Moment,
+        snapshot: &StatementSnapshot,
     ) -> Result<Passed, SqlError> {
         if let Some(session) = &mut self.code.session {
             let names = positions.iter().map(|position| (table.id, table.schema.columns[*position].name.clone()));
             session.firing()?.set_columns.extend(names);
             session.code.level.trigger_depth += 1;
         }
-        let passed = self.fire_before(table, gone, come, moment).await;
+        let passed = self.fire_before(table, gone, come, snapshot).await;
         self.code.session.iter_mut().for_each(|session| session.code.level.trigger_depth -= 1);
         passed
     }
 
-    /// Fires the BEFORE triggers for rows that were read at `moment`, and are about to be replaced or deleted.
+    /// Fires the BEFORE triggers for rows that were read at `snapshot`, and are about to be replaced or deleted.
     pub(in crate::session) fn fire_before<'a>(
         &'a mut self,
         table: &'a Arc<Table>,
         gone: RecordBatch,
         come: RecordBatch,
-        moment: &'a Moment,
+        snapshot: &'a StatementSnapshot,
     ) -> BoxFuture<'a, Result<Passed, SqlError>> {
         Box::pin(async move {
             if self.code.session.is_none() || gone.num_rows() == 0 || !self.catalog.has_triggers(table.id) {
                 return Ok(all_passed(gone, come));
             }
             // A conflict repeats the statement, and should do so before a trigger has taken values of a sequence.
-            self.lock_rows(table, &gone, moment).await?;
+            self.lock_rows(table, &gone, snapshot).await?;
             let Some(session) = &mut self.code.session else { return Ok(all_passed(gone, come)) };
             let open = session.open_mut()?;
             open.writes = Some(std::mem::replace(&mut self.writes, self.gateway.transactions.begin()));

@@ -17,7 +17,7 @@ use crate::session::ddl::no_column;
 use crate::sql::bucketed::BucketedQuery;
 use crate::sql::constraints::SpecKind;
 use crate::sql::continuous::AggregateChange;
-use crate::sql::statement::{AlterTable, CompressionOptions, Name, ObjectChange};
+use crate::sql::statement::{CompressionOptions, Name, ObjectChange, AlterCompression};
 use crate::sql::syntax::parse_query_text;
 use crate::sql::table_change::TableAction;
 
@@ -44,7 +44,7 @@ impl Session {
             let Table { namespace, name, .. } = &*aggregate.materialization;
             let table = Name { schema: Some(namespace.clone()), name: name.clone() };
             let options = by_groups(options.clone(), aggregate)?;
-            self.alter_table(&AlterTable { table, if_exists: false, options }, cancel).await?;
+            self.set_compression(&AlterCompression { table, if_exists: false, options }, cancel).await?;
         }
         Ok(())
     }

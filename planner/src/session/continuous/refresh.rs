@@ -81,14 +81,14 @@ impl Session {
 
     pub(super) async fn refresh(&mut self, refresh: Refresh, cancel: &CancellationToken) -> Result<(), SqlError> {
         self.await_other_refresh(refresh.view, cancel).await?;
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         let aggregate = find(&catalog, refresh.view)?;
-        self.check_unclaimed(&moment.view)?;
+        self.check_unclaimed(&snapshot.view)?;
         let (catalog, grid) = (aggregate.owners_catalog(&catalog), aggregate.grid()?);
         // The computed rows of a real-time source change without a write to its materialization.
         let live = catalog.aggregate_in(aggregate.source.id).and_then(|below| below.live_range());
-        let changed = cancellable(cancel, self.changed_times(&aggregate, &catalog, moment.snapshot)).await?;
+        let changed = cancellable(cancel, self.changed_times(&aggregate, &catalog, snapshot.ts)).await?;
         let before = &aggregate.continuous.progress;
         let stale: TimeSet =
             before.stale.with(changed.ranges().chain(live)).ranges().map(|times| grid.around(times)).collect();
@@ -100,7 +100,8 @@ impl Session {
             return Ok(());
         }
         for range in portions(&due, &aggregate, &grid, &catalog) {
-            let written = Box::pin(self.write_difference(&aggregate, range, &catalog, moment.stamp(), cancel)).await?;
+            let written =
+                Box::pin(self.write_difference(&aggregate, range, &catalog, snapshot.stamp(), cancel)).await?;
             let Written { computed, deleted, inserted } = written;
             self.notice(
                 "LOG",
@@ -110,7 +111,7 @@ impl Session {
         }
         let progress = Progress {
             revision: before.revision + 1,
-            snapshot: moment.snapshot,
+            snapshot: snapshot.ts,
             watermark: self.watermark(&aggregate, &grid, cancel).await?,
             stale: times_of(&stale.without(refresh.window), &grid).with(live).bounded(),
         };

@@ -124,12 +124,12 @@ impl Session {
         if due.is_empty() {
             return Ok(());
         }
-        let moment = self.moment(cancel).await?;
-        let catalog = self.statement_catalog(&moment);
+        let snapshot = self.statement_snapshot(cancel).await?;
+        let catalog = self.statement_catalog(&snapshot);
         for keys in &due {
-            let mut keeper = self.keeper(None, &catalog, moment.command, cancel);
-            let checked = keeper.check_dangling(keys).await;
-            self.give_back(keeper);
+            let mut checker = self.checker(None, &catalog, snapshot.command, cancel);
+            let checked = checker.check_dangling(keys).await;
+            self.give_back(checker);
             checked?;
         }
         // A rollback to a savepoint can make the keys of a deferrable constraint dangle again.

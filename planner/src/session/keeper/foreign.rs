@@ -19,12 +19,12 @@ use meridian_proto::{SqlType, Ts};
 use super::conversion::{assigned_values, equal_values};
 use super::deferral::Dangling;
 use super::unique::key_text;
-use super::{Hashes, Keeper, Now};
+use super::{ConstraintChecker, Hashes, Now};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::session::constraints::referring;
 use crate::session::rows::RowMaker;
-use crate::session::transaction::Moment;
+use crate::session::transaction::StatementSnapshot;
 use crate::sql::plan::Planning;
 use crate::stream::cancellable;
 
@@ -159,7 +159,7 @@ pub(in crate::session) fn has_references(table: &Table, catalog: &StatementCatal
         || may_be_referenced && !referring(catalog, table.id).is_empty()
 }
 
-impl Keeper {
+impl ConstraintChecker {
     /// Checks that inserted rows refer to existing rows. `gone` are the rows that they replace, whose references are
     /// valid already.
     pub(in crate::session) async fn check_references(
@@ -255,17 +255,17 @@ impl Keeper {
         cancellable(&self.cancel, self.writes.lock(chunk, lock, Ts(0), self.wait)).await.map(drop)
     }
 
-    /// Replaces rows by others, and enforces all constraints. `moment` is the snapshot at which the old rows were read.
+    /// Replaces rows by others, and enforces all constraints. `snapshot` is the snapshot at which the old rows were read.
     /// If they were changed since, the call fails with a conflict.
     pub(in crate::session) async fn apply(
         &mut self,
         table: &Arc<Table>,
         gone: RecordBatch,
         come: RecordBatch,
-        moment: &Moment,
+        snapshot: &StatementSnapshot,
     ) -> Result<(), SqlError> {
         let format = Arc::clone(&self.environment.format);
-        self.replace(table, &gone, &come, moment, false).await?;
+        self.replace(table, &gone, &come, snapshot, false).await?;
         // A list instead of recursion: a chain of references may be as long as its table.
         let mut written = std::collections::VecDeque::from([(Arc::clone(table), gone, come)]);
         while let Some((table, gone, come)) = written.pop_front() {
@@ -288,16 +288,16 @@ impl Keeper {
         table: &Arc<Table>,
         gone: &RecordBatch,
         come: &RecordBatch,
-        moment: &Moment,
+        snapshot: &StatementSnapshot,
         is_all: bool,
     ) -> Result<(), SqlError> {
-        self.lock_rows(table, gone, moment).await?;
+        self.lock_rows(table, gone, snapshot).await?;
         self.code.note(table, gone, come)?;
         self.replaced.iter_mut().try_for_each(|replaced| replaced.note(table, gone, false))?;
         if let Some(watch) = self.watch(table)? {
             self.check_keys_of_change(&watch, table, gone, come).await?;
         }
-        let stamp = StatementStamp { command: self.command, ..moment.stamp() };
+        let stamp = StatementStamp { command: self.command, ..snapshot.stamp() };
         Ok(self.writes.change(table, gone, come, stamp, is_all).await?)
     }
 
@@ -360,8 +360,8 @@ impl Keeper {
             ));
         }
         let (_, pointing, changed) =
-            self.fire_for_action(other, &reference.positions, (pointing, changed), &now.moment).await?;
-        self.replace(other, &pointing, &changed, &now.moment, false).await?;
+            self.fire_for_action(other, &reference.positions, (pointing, changed), &now.snapshot).await?;
+        self.replace(other, &pointing, &changed, &now.snapshot, false).await?;
         self.replaced.iter_mut().try_for_each(|replaced| replaced.note(other, &pointing, changed.num_rows() > 0))?;
         self.command.0 += 1;
         Ok(Some((pointing, changed)))

@@ -14,10 +14,10 @@ use meridian_proto::sqlstate::SERIALIZATION_FAILURE;
 
 use super::unique::{RowKeys, UniqueKey};
 use super::upsert::twice;
-use super::{Keeper, Now, Upsert};
+use super::{ConstraintChecker, Now, Upsert};
 use crate::error::SqlError;
 use crate::session::constraints::keys_of;
-use crate::session::transaction::Moment;
+use crate::session::transaction::StatementSnapshot;
 use crate::sql::plan::Planning;
 
 /// Maximum number of keys that a statement remembers of its own rows. Beyond that, its own rows are looked up like
@@ -158,7 +158,7 @@ impl Watch {
     }
 }
 
-impl Keeper {
+impl ConstraintChecker {
     pub(in crate::session) fn watch(&self, table: &Table) -> Result<Option<Watch>, SqlError> {
         Watch::new(
             table,
@@ -276,7 +276,7 @@ impl Keeper {
             let held = interleave_record_batch(&holders.iter().map(|of| &of.rows).collect::<Vec<_>>(), &verdict.held)?;
             if upsert.has_condition() {
                 // An open transaction may be changing the values that the condition reads.
-                self.lock_rows(table, &held, &now.moment).await?;
+                self.lock_rows(table, &held, &now.snapshot).await?;
             }
             let offered = take_record_batch(rows, &UInt32Array::from(verdict.offered.clone()))?;
             let (chosen, gone, changed) = upsert.apply(self, &held, &offered).await?;
@@ -293,7 +293,7 @@ impl Keeper {
         let Some((chosen, gone, changed)) = updated else {
             return Ok(Some(Admitted { written: new.clone(), new, is_written: verdict.is_new }));
         };
-        let (passed, gone, changed) = self.fire_before(table, gone, changed, &now.moment).await?;
+        let (passed, gone, changed) = self.fire_before(table, gone, changed, &now.snapshot).await?;
         let chosen: Vec<usize> = chosen
             .values()
             .set_indices()
@@ -301,7 +301,7 @@ impl Keeper {
             .filter_map(|(row, passes)| passes.then_some(row))
             .collect();
         watch.remember(table, &changed, &format)?;
-        Box::pin(self.apply(table, gone, changed.clone(), &now.moment)).await?;
+        Box::pin(self.apply(table, gone, changed.clone(), &now.snapshot)).await?;
         let mut order: BTreeMap<usize, _> = is_new.values().set_indices().map(|row| (row, (0, row))).collect();
         order.extend(chosen.into_iter().enumerate().map(|(at, row)| (verdict.offered[row] as usize, (1, at))));
         let is_written = (0..rows.num_rows()).map(|row| order.contains_key(&row)).collect();
@@ -321,7 +321,14 @@ impl Keeper {
         let Some(snapshot) = self.kept_snapshot.filter(|_| !there.by_hash.is_empty()) else { return Ok(()) };
         let hashes = key.hashes(rows)?;
         let then = self
-            .holders_of(&self.at(Moment { snapshot, ..now.moment.clone() }), table, key, rows, &hashes, true)
+            .holders_of(
+                &self.at(StatementSnapshot { ts: snapshot, ..now.snapshot.clone() }),
+                table,
+                key,
+                rows,
+                &hashes,
+                true,
+            )
             .await?;
         let row = |of: &Holders, hash: &u128| of.by_hash.get(hash).map(|row| of.rows.slice(*row, 1));
         if hashes.iter().flatten().any(|hash| row(there, hash).is_some_and(|newest| Some(newest) != row(&then, hash))) {

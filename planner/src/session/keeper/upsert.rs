@@ -16,7 +16,7 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, Key};
 use meridian_proto::sqlstate::{CARDINALITY_VIOLATION, INVALID_COLUMN_REFERENCE, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 
-use super::Keeper;
+use super::ConstraintChecker;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::rules::distribute;
@@ -124,7 +124,7 @@ impl Upsert {
     /// Which existing rows change, those rows, and their new versions. `offered` has the new row for each row of `old`.
     pub(super) async fn apply(
         &self,
-        keeper: &Keeper,
+        checker: &ConstraintChecker,
         old: &RecordBatch,
         offered: &RecordBatch,
     ) -> Result<(BooleanArray, RecordBatch, RecordBatch), SqlError> {
@@ -133,7 +133,7 @@ impl Upsert {
         };
         let (chosen, values) = match &update.values {
             NewValues::Compiled(compiled) => compiled.evaluate(old, offered)?,
-            NewValues::Queried(queried) => Box::pin(queried.evaluate(update, keeper, old, offered)).await?,
+            NewValues::Queried(queried) => Box::pin(queried.evaluate(update, checker, old, offered)).await?,
         };
         let gone = filter_record_batch(old, &chosen)?;
         let mut new = gone.columns().to_vec();
@@ -167,23 +167,23 @@ impl Queried {
     async fn evaluate(
         &self,
         update: &Update,
-        keeper: &Keeper,
+        checker: &ConstraintChecker,
         old: &RecordBatch,
         offered: &RecordBatch,
     ) -> Result<Chosen, SqlError> {
-        let (base, catalog) = (&keeper.gateway.base, with_pairs(&self.catalog, old, offered)?);
+        let (base, catalog) = (&checker.gateway.base, with_pairs(&self.catalog, old, offered)?);
         let plan = {
             let planning =
-                Planning::new(base, Arc::clone(&keeper.environment), &catalog).with_parameters(&self.parameters);
+                Planning::new(base, Arc::clone(&checker.environment), &catalog).with_parameters(&self.parameters);
             let plan = planning.query(&self.query, &types_of(&self.parameters))?;
             check_parameters(&plan, &self.parameters)?;
             let plan = valued(bind(plan, &self.parameters)?, &update.maker.table, 1, &update.given, &planning)?;
             planning.optimize(planning.analyze(plan)?)?
         };
-        let plan = cancellable(&keeper.cancel, base.query_planner().create_physical_plan(&plan, base)).await?;
+        let plan = cancellable(&checker.cancel, base.query_planner().create_physical_plan(&plan, base)).await?;
         let schema = plan.schema();
         let batches: Vec<RecordBatch> =
-            start(distribute(plan, catalog.leaves)?, &keeper.gateway, &keeper.cancel)?.try_collect().await?;
+            start(distribute(plan, catalog.leaves)?, &checker.gateway, &checker.cancel)?.try_collect().await?;
         let rows = concat_batches(&schema, &batches)?;
         let rows = take_record_batch(&rows, &sort_to_indices(rows.column(0), None, None)?)?;
         let mut chosen = vec![false; old.num_rows()];

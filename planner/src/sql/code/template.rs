@@ -21,7 +21,7 @@ use crate::sql::walk::Walk;
 
 /// The place of a variable in a text.
 #[derive(Clone, Debug)]
-pub(crate) struct Hole {
+pub(crate) struct Placeholder {
     pub range: Range<usize>,
     pub reference: Reference,
     pub usage: Usage,
@@ -39,7 +39,7 @@ pub(crate) struct Reference {
 /// The form in which a record is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Usage {
-    Whole,
+    Wplaceholder,
     /// `record.*` in a select list or in VALUES.
     Fields,
     Json,
@@ -59,8 +59,8 @@ pub(crate) struct Scope<'a> {
 const WITH_VARIABLES: [&str; 10] =
     ["select", "(", "with", "values", "insert", "update", "delete", "merge", "call", "explain"];
 
-/// The holes of a statement, in the order of its text.
-pub(crate) fn holes_of(text: &str, scope: &Scope) -> Result<Vec<Hole>, SqlError> {
+/// The placeholders of a statement, in the order of its text.
+pub(crate) fn placeholders_of(text: &str, scope: &Scope) -> Result<Vec<Placeholder>, SqlError> {
     let tokens = tokenize(text)?;
     let words: Vec<String> = tokens.iter().map(|token| spelling(&token.token)).collect();
     let is_table_of_query =
@@ -77,11 +77,16 @@ pub(crate) fn holes_of(text: &str, scope: &Scope) -> Result<Vec<Hole>, SqlError>
         return Err(SqlError::new(AMBIGUOUS_COLUMN, format!("column reference \"{name}\" is ambiguous"))
             .with_detail("It could refer to either a PL/pgSQL variable or a table column."));
     }
-    Ok(finder.candidates.into_values().filter(|candidate| candidate.is_value).map(|candidate| candidate.hole).collect())
+    Ok(finder
+        .candidates
+        .into_values()
+        .filter(|candidate| candidate.is_value)
+        .map(|candidate| candidate.placeholder)
+        .collect())
 }
 
 struct Candidate {
-    hole: Hole,
+    placeholder: Placeholder,
     parts: Vec<String>,
     is_value: bool,
 }
@@ -117,14 +122,14 @@ impl Finder<'_> {
             reference.field.take_if(|field| field == "*");
             let span = Span::new(read[0].span.start, read[read.len() - 1].span.end);
             let range = offset_of(cursor.text, span.start)..offset_of(cursor.text, span.end);
-            let hole = Hole { range, reference, usage: usage(&tokens, cursor), alias: None };
+            let placeholder = Placeholder { range, reference, usage: usage(&tokens, cursor), alias: None };
             let is_value = parts.len() == 1 && matches!(read[0].token, Token::Placeholder(_));
             tokens.push(if let [word] = read {
                 word.clone()
             } else {
                 TokenWithSpan::new(Token::make_word(&parts.join("."), Some('"')), span)
             });
-            self.candidates.insert(span.start, Candidate { hole, parts, is_value });
+            self.candidates.insert(span.start, Candidate { placeholder, parts, is_value });
         }
         tokens
     }
@@ -148,10 +153,10 @@ impl Finder<'_> {
     /// Notes that an expression is a whole item of a select list or of VALUES.
     fn note_item(&mut self, expr: &Expr, is_named: bool) {
         let Expr::Identifier(name) = expr else { return };
-        let Some(Candidate { hole, parts, .. }) = self.candidates.get_mut(&name.span.start) else { return };
-        hole.alias = parts.last().filter(|_| is_named).cloned();
+        let Some(Candidate { placeholder, parts, .. }) = self.candidates.get_mut(&name.span.start) else { return };
+        placeholder.alias = parts.last().filter(|_| is_named).cloned();
         if parts.last().is_some_and(|last| last == "*") {
-            hole.usage = Usage::Fields;
+            placeholder.usage = Usage::Fields;
         }
     }
 
@@ -351,7 +356,7 @@ fn usage(before: &[TokenWithSpan], behind: &Cursor) -> Usage {
         [")", ..] if is_to_json => Usage::Json,
         ["is", "null", _] => Usage::IsNull,
         ["is", "not", "null"] => Usage::IsNotNull,
-        _ => Usage::Whole,
+        _ => Usage::Wplaceholder,
     }
 }
 

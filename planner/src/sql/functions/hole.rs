@@ -1,4 +1,4 @@
-//! A hole in a cached plan. Each statement that uses the plan fills in its own value.
+//! A plan parameter in a cached plan. Each statement that uses the plan binds its own value.
 
 use std::sync::Arc;
 
@@ -8,28 +8,28 @@ use datafusion::logical_expr::{
     ColumnarValue, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
 
-/// The hole with that number. Planning rules see only its `field`, not a value. The value is filled in before the plan
+/// The plan parameter with that number. Planning rules see only its `field`, not a value. The value is bound before the plan
 /// runs.
-pub(crate) fn hole(number: usize, field: FieldRef) -> Arc<ScalarUDF> {
+pub(crate) fn plan_parameter(number: usize, field: FieldRef) -> Arc<ScalarUDF> {
     // Stable: the value is constant within a statement, but the planner does not evaluate it.
     let signature = Signature::nullary(Volatility::Stable);
-    Arc::new(ScalarUDF::from(Hole { number, name: format!("hole{number}"), field, signature }))
+    Arc::new(ScalarUDF::from(PlanParameter { number, name: format!("plan_parameter{number}"), field, signature }))
 }
 
-/// The number of a hole; `None` for any other function.
+/// The number of a plan parameter; `None` for any other function.
 pub(crate) fn number_of(function: &ScalarUDF) -> Option<usize> {
-    function.inner().downcast_ref::<Hole>().map(|hole| hole.number)
+    function.inner().downcast_ref::<PlanParameter>().map(|plan_parameter| plan_parameter.number)
 }
 
 #[derive(Debug, PartialEq, Eq, Hash)]
-struct Hole {
+struct PlanParameter {
     number: usize,
     name: String,
     field: FieldRef,
     signature: Signature,
 }
 
-impl ScalarUDFImpl for Hole {
+impl ScalarUDFImpl for PlanParameter {
     fn name(&self) -> &str {
         &self.name
     }
@@ -47,6 +47,6 @@ impl ScalarUDFImpl for Hole {
     }
 
     fn invoke_with_args(&self, _args: ScalarFunctionArgs) -> Result<ColumnarValue> {
-        internal_err!("a hole of a plan was not filled")
+        internal_err!("a plan parameter was not bound")
     }
 }

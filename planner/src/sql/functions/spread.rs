@@ -6,8 +6,8 @@ use datafusion::logical_expr::expr::ScalarFunction;
 use datafusion::logical_expr::{
     ColumnarValue, Expr, ReturnFieldArgs, ScalarFunctionArgs, ScalarUDF, ScalarUDFImpl, Signature, Volatility,
 };
-use meridian_hyperfunctions::made::check_spread;
 use meridian_hyperfunctions::properties::Properties;
+use meridian_hyperfunctions::string_budget::check_spread;
 
 /// Size from which a constant is checked against the number of its rows.
 const LONG_BYTES: usize = 64 << 10;

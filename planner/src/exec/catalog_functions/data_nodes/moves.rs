@@ -34,7 +34,7 @@ pub(super) async fn transfer(keeps_source: bool, mut call: Call) -> Answer {
     }
     let asked = MoveChunk { chunk: chunk.id, source, destination, keeps_source, operation };
     call.place_now(PlacementCommand::MoveChunk(asked.clone())).await?;
-    let cluster = call.catalog.upkeep.cluster()?;
+    let cluster = call.catalog.maintenance.cluster()?;
     tokio::select! {
         arrived = wait_for_arrival(cluster, &asked) => return arrived.map(|()| nothing()),
         () = wait_until_blocked(cluster, chunk.id) => {}

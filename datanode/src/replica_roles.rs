@@ -36,14 +36,14 @@ const SNAPSHOT_TRUST: u64 = 1_000_000;
 
 /// A chunk with its table and its shard on this node.
 #[derive(Clone)]
-pub struct Seat {
+pub struct LocalChunk {
     pub chunk: Arc<Chunk>,
     pub table: Arc<Table>,
     pub shard: ShardHandle<Shard>,
 }
 
 /// Takes office for chunks, and remembers for which it has.
-pub struct Office {
+pub struct ReplicaRoles {
     node: NodeId,
     cluster: Cluster,
     oracle: Arc<Oracle>,
@@ -99,7 +99,7 @@ struct Opening {
 /// The outcome of an opening, which runs whether or not this is awaited.
 pub type Opened = Shared<BoxFuture<'static, Result<(), Refusal>>>;
 
-impl Office {
+impl ReplicaRoles {
     #[must_use]
     pub fn new(node: NodeId, cluster: Cluster, shards: Vec<ShardHandle<Shard>>) -> Self {
         let oracle = Arc::new(Oracle { meta: cluster.meta.clone(), seen: AtomicU64::new(0) });
@@ -146,14 +146,14 @@ impl Office {
     }
 
     /// The chunk, with office taken. The refusal tells a sender with an old route to look it up again.
-    pub async fn seat(&self, view: &CatalogView, reference: ChunkRef) -> Result<Seat, Refusal> {
-        let seat = self.locate(view, reference).await?;
-        self.take(&seat).await?;
-        Ok(seat)
+    pub async fn local_chunk(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Refusal> {
+        let local = self.locate(view, reference).await?;
+        self.take(&local).await?;
+        Ok(local)
     }
 
     /// The chunk, if this node leads it in the epoch that the sender names.
-    pub async fn locate(&self, view: &CatalogView, reference: ChunkRef) -> Result<Seat, Refusal> {
+    pub async fn locate(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Refusal> {
         match view.chunk(reference.chunk) {
             Some(chunk) if chunk.epoch >= reference.epoch => self.find(view, reference),
             None if view.dropping(reference.chunk).is_some() => Err(Refusal::Dropping(reference.chunk)),
@@ -166,7 +166,7 @@ impl Office {
         }
     }
 
-    fn find(&self, view: &CatalogView, reference: ChunkRef) -> Result<Seat, Refusal> {
+    fn find(&self, view: &CatalogView, reference: ChunkRef) -> Result<LocalChunk, Refusal> {
         let ChunkRef { chunk: id, epoch } = reference;
         let elsewhere = || Refusal::NotPrimary { chunk: id, known: view.version() };
         if view.dropping(id).is_some() {
@@ -186,24 +186,24 @@ impl Office {
     }
 
     /// The place of an active chunk on this node, in whichever role.
-    pub fn place(&self, view: &CatalogView, chunk: &Arc<Chunk>) -> Option<Seat> {
+    pub fn place(&self, view: &CatalogView, chunk: &Arc<Chunk>) -> Option<LocalChunk> {
         let shard = self.shards.get(usize::from(view.shard_on(chunk, self.node)?.0))?;
-        Some(Seat { chunk: Arc::clone(chunk), table: view.stored_table(chunk.table)?, shard: shard.clone() })
+        Some(LocalChunk { chunk: Arc::clone(chunk), table: view.stored_table(chunk.table)?, shard: shard.clone() })
     }
 
     /// Opens the chunk, unless this process already has in this epoch and with this schema.
-    pub fn take(&self, seat: &Seat) -> Opened {
-        let leads = self.leads(&seat.chunk);
-        self.opening(&seat.chunk, leads.then_some(seat.table.schema.version), || {
+    pub fn take(&self, local: &LocalChunk) -> Opened {
+        let leads = self.leads(&local.chunk);
+        self.opening(&local.chunk, leads.then_some(local.table.schema.version), || {
             let oracle = leads.then(|| Arc::clone(&self.oracle));
-            open(self.node, self.cluster.catalog.clone(), oracle, Arc::clone(&self.locks), seat.clone()).boxed()
+            open(self.node, self.cluster.catalog.clone(), oracle, Arc::clone(&self.locks), local.clone()).boxed()
         })
     }
 
     /// Gives this node's replica the role that the view has for it.
     pub fn follow(&self, view: &CatalogView, chunk: &Arc<Chunk>) -> Opened {
         match self.place(view, chunk).filter(|_| chunk.state == ChunkState::Active) {
-            Some(seat) => self.take(&seat),
+            Some(local) => self.take(&local),
             None => self.opening(chunk, None, || open_dropped(self.shards.clone(), Arc::clone(chunk)).boxed()),
         }
     }
@@ -287,7 +287,7 @@ impl Office {
     }
 }
 
-impl Seat {
+impl LocalChunk {
     pub fn spec(&self, max_read: Ts) -> ChunkSpec {
         ChunkSpec {
             chunk: self.chunk.id,
@@ -306,7 +306,7 @@ async fn open(
     catalog: CatalogWatch,
     oracle: Option<Arc<Oracle>>,
     locks: Arc<Locks>,
-    seat: Seat,
+    local: LocalChunk,
 ) -> Result<(), Refusal> {
     // R3: the timestamp is asked for only after the epoch is known. Any read at a lower timestamp went through the
     // former primary and is in order with its writes.
@@ -314,7 +314,7 @@ async fn open(
         Some(oracle) => oracle.timestamp(ORACLE_WAIT).await?.0,
         None => Ts(0),
     };
-    let (id, spec) = (seat.chunk.id, seat.spec(max_read));
+    let (id, spec) = (local.chunk.id, local.spec(max_read));
     let open = move |shard: Shard| async move {
         // A follower begins with a copy.
         if shard.role(id).is_none() && !spec.replicas.in_sync.contains(&node) {
@@ -336,7 +336,7 @@ async fn open(
         opened
     };
     // R25: the request that waits for the opening has sent nothing to the log yet.
-    seat.shard.call(Lane::Replication, open).await.map_err(|refusal| match refusal {
+    local.shard.call(Lane::Replication, open).await.map_err(|refusal| match refusal {
         Refusal::OutcomeUnknown(reason) => Refusal::Unavailable(reason),
         refusal => refusal,
     })
