@@ -198,6 +198,9 @@ impl CatalogType {
 
 #[cfg(test)]
 mod tests {
+    use datafusion::sql::sqlparser::dialect::PostgreSqlDialect;
+    use datafusion::sql::sqlparser::parser::Parser;
+
     use super::*;
 
     #[test]
@@ -214,8 +217,7 @@ mod tests {
     #[test]
     fn casts_name_them_in_every_form() {
         let check = |name: &str, expected: Option<CatalogType>| {
-            let expr = crate::sql::syntax::parse_expression(&format!("x::{name}")).unwrap();
-            let ast::Expr::Cast { data_type, .. } = expr else { panic!("{name}") };
+            let data_type = Parser::new(&PostgreSqlDialect {}).try_with_sql(name).unwrap().parse_data_type().unwrap();
             assert_eq!(CatalogType::of_cast(&data_type), expected, "{name}");
         };
         check("regclass", Some(Regclass));

@@ -1,7 +1,9 @@
 //! Errors of statements with PostgreSQL's fields, as clients receive them.
 
+use meridian_pgtypes::ValueError;
 use meridian_proto::Refusal;
 use meridian_proto::catalog::Table;
+use meridian_proto::compression::CompressionError;
 use meridian_proto::sqlstate::{FEATURE_NOT_SUPPORTED, OUT_OF_MEMORY};
 
 /// An error response. The fields are those of PostgreSQL's "Error and Notice Message Fields".
@@ -108,6 +110,25 @@ impl From<Refusal> for SqlError {
         let mut error = Self::new(refusal.sqlstate(), refusal.to_string());
         error.hint = hint_of(refusal);
         error
+    }
+}
+
+impl From<ValueError> for SqlError {
+    fn from(error: ValueError) -> Self {
+        let mut refused = Self::new(error.sqlstate, error.message);
+        refused.detail = error.detail;
+        refused.hint = error.hint;
+        refused.context = error.context;
+        refused
+    }
+}
+
+impl From<CompressionError> for SqlError {
+    fn from(error: CompressionError) -> Self {
+        let mut sql = Self::new(error.sqlstate, error.message);
+        sql.detail = error.detail.map(str::to_owned);
+        sql.hint = error.hint.map(str::to_owned);
+        sql
     }
 }
 

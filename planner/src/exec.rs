@@ -17,6 +17,7 @@ pub(crate) mod actor;
 pub(crate) mod maintenance;
 pub(crate) mod catalog;
 pub(crate) mod access;
+pub(crate) mod new_objects;
 pub(crate) mod continuous;
 mod virtual_table;
 pub(crate) mod code;

@@ -79,6 +79,8 @@ pub(crate) fn length_us(interval: IntervalMonthDayNano) -> i64 {
 
 #[cfg(test)]
 mod tests {
+    use arrow::array::AsArray;
+    use arrow::datatypes::TimestampMicrosecondType;
     use meridian_proto::job::no_time;
 
     use super::*;
@@ -103,11 +105,9 @@ mod tests {
 
     fn time(text: &str) -> TimeUs {
         let format = meridian_pgtypes::Format::default();
-        let value = crate::sql::functions::convert::constant(text, &meridian_proto::SqlType::Timestamptz, &format);
-        match value.unwrap() {
-            datafusion::scalar::ScalarValue::TimestampMicrosecond(Some(us), _) => TimeUs(us),
-            other => panic!("{other}"),
-        }
+        let value =
+            meridian_pgtypes::from_text(&meridian_proto::SqlType::Timestamptz, text.as_bytes(), &format).unwrap();
+        TimeUs(value.as_primitive::<TimestampMicrosecondType>().value(0))
     }
 
     #[test]

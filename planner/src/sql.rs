@@ -3,7 +3,7 @@
 //! `parse` turns a text into a `statement`, with one module for each family of statements. `rewrite` changes the tree
 //! of a query, and `plan` lists the rules that follow.
 
-mod missing;
+pub(crate) mod missing;
 pub(crate) mod walk;
 
 pub(crate) mod errors;
@@ -14,6 +14,7 @@ mod dialect;
 mod spellings;
 
 pub(crate) mod cut;
+pub(crate) mod name;
 pub(crate) mod statement;
 pub(crate) mod types;
 

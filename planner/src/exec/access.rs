@@ -13,7 +13,7 @@ use meridian_proto::sqlstate::INSUFFICIENT_PRIVILEGE;
 use super::actor::{Actor, denied};
 use super::catalog::{PUBLIC, StatementCatalog};
 use crate::error::SqlError;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 impl StatementCatalog {
     /// The same catalog without checks, for what the server does by itself: constraints, and their actions on other

@@ -23,7 +23,8 @@ use super::table::{MeridianTable, TableReader};
 use crate::activity::Activity;
 use crate::error::SqlError;
 use crate::settings::Settings;
-use crate::sql::statement::{Name, TEMPORARY};
+use crate::sql::name::Name;
+use crate::sql::name::TEMPORARY;
 
 pub(crate) const PUBLIC: &str = "public";
 

@@ -15,7 +15,7 @@ mod views;
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 
 use arrow::datatypes::{DataType, FieldRef};
 use async_trait::async_trait;
@@ -29,7 +29,6 @@ use futures::FutureExt;
 use futures::future::BoxFuture;
 use meridian_proto::SqlType;
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 
 pub(super) use self::data_nodes::node_row;
 pub(super) use self::jobs::alter_job;
@@ -39,7 +38,7 @@ pub(super) use self::views::{JobView, job_errors, job_stats, jobs_view, policy_c
 use super::catalog::StatementCatalog;
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
-use crate::outcome::{Notice, record_field};
+use crate::outcome::record_field;
 use crate::sql::calls::hidden_name;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
@@ -264,21 +263,5 @@ impl StatementCatalog {
     /// Changes the catalog now, also in a transaction block.
     pub(super) async fn change_now(&self, command: Command) -> Result<Reply, SqlError> {
         Ok(self.maintenance.propose(command).await?)
-    }
-}
-
-impl Environment {
-    /// Refuses a function in a read-only transaction.
-    pub(super) fn check_may_write(&self, function: &str) -> Result<(), SqlError> {
-        if !self.read_only {
-            return Ok(());
-        }
-        Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, format!("cannot execute {function}() in a read-only transaction")))
-    }
-
-    pub(super) fn tell(&self, severity: &'static str, message: String, hint: Option<&str>) {
-        let notice =
-            Notice { severity, sqlstate: SUCCESSFUL_COMPLETION.to_owned(), message, hint: hint.map(str::to_owned) };
-        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 }

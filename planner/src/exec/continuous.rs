@@ -14,7 +14,7 @@ use meridian_proto::{SqlType, TableId, TimeRange, TimeUs};
 
 use super::catalog::{PUBLIC, StatementCatalog};
 use crate::error::SqlError;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::syntax::parse_query_text;
 use crate::sql::views::map_relations;
 

@@ -20,7 +20,7 @@ use super::continuous::Aggregate;
 use super::relation::{INTERNAL, chunk_name};
 use super::virtual_table::{Row, VirtualTable, count, text, texts};
 use crate::error::SqlError;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::types::row_schema;
 
 pub(crate) const TIMESCALEDB_INFORMATION: &str = "timescaledb_information";

@@ -27,9 +27,9 @@ use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::sql::environment::Environment;
 use crate::sql::identifiers::Objects;
+use crate::sql::name::Name;
 use crate::sql::plan::Relations;
 use crate::sql::set_function::SetCall;
-use crate::sql::statement::Name;
 
 /// Values and table reader with which a statement binds a cached plan.
 #[derive(Debug)]

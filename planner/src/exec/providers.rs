@@ -23,9 +23,9 @@ use crate::sql::code::calls::{Binding, CallName, Place};
 use crate::sql::enums::{EnumType, Enums};
 use crate::sql::environment::Environment;
 use crate::sql::identifiers::Objects;
+use crate::sql::name::Name;
 use crate::sql::plan::Relations;
 use crate::sql::set_function::SetCall;
-use crate::sql::statement::Name;
 
 impl Relations for StatementCatalog {
     fn may_read(&self, schema: Option<&str>, name: &str) -> Result<(), SqlError> {

@@ -11,7 +11,7 @@ use meridian_proto::sqlstate::{HYPERTABLE_NOT_EXIST, INVALID_PARAMETER_VALUE, UN
 use super::catalog::{StatementCatalog, without_hidden};
 use super::continuous::Aggregate;
 use crate::error::SqlError;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 #[derive(Clone, Debug)]
 pub(crate) enum Relation {

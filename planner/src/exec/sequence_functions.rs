@@ -21,7 +21,7 @@ use super::catalog::StatementCatalog;
 use crate::error::SqlError;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum Function {

@@ -31,8 +31,8 @@ use crate::sql::cut::Fingerprint;
 use crate::sql::environment::Environment;
 use crate::sql::functions::convert::reads_times;
 use crate::sql::holes::{GenericPlanBuilder, PlanParameter, plan_parameters_as_functions};
+use crate::sql::name::Name;
 use crate::sql::plan::Planning;
-use crate::sql::statement::Name;
 use crate::sql::syntax::parse_query_text;
 
 /// Maximum number of physical plans of one template. They differ by the numbers of partitions of their scans.

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use meridian_proto::catalog::{Hypertable, Table, TableKind};
 use meridian_proto::command::{Command, SetCompression};
-use meridian_proto::compression::{Compression, CompressionError};
+use meridian_proto::compression::Compression;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SUCCESSFUL_COMPLETION};
 use tokio_util::sync::CancellationToken;
 
@@ -73,13 +73,4 @@ async fn check_no_compressed_chunks(catalog: &StatementCatalog, table: &Table) -
     let message = "cannot change configuration on already compressed chunks";
     Err(SqlError::unsupported(message)
         .with_detail("There are compressed chunks that prevent changing the existing compression configuration."))
-}
-
-impl From<CompressionError> for SqlError {
-    fn from(error: CompressionError) -> Self {
-        let mut sql = Self::new(error.sqlstate, error.message);
-        sql.detail = error.detail.map(str::to_owned);
-        sql.hint = error.hint.map(str::to_owned);
-        sql
-    }
 }

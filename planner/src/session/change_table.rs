@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::constraints::{add_constraints, check_constraint_name};
+use super::continuous::check_materialization_kept;
 use super::create_table::relation_name;
 use super::ddl::{done, named_column, no_constraint};
 use super::objects::kind_of;
@@ -19,7 +20,8 @@ use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
 use crate::sql::constraints::{ConstraintSpec, SpecKind};
-use crate::sql::statement::{Name, ObjectChange};
+use crate::sql::name::Name;
+use crate::sql::statement::ObjectChange;
 use crate::sql::table_change::{NewType, TableAction, TableChange};
 
 impl Session {
@@ -38,7 +40,7 @@ impl Session {
             return self.change_other(change, &catalog).await.map(|()| done(change.tag));
         };
         catalog.check_table_owner(&before)?;
-        catalog.check_materialization_kept(&before, &change.actions)?;
+        check_materialization_kept(&catalog, &before, &change.actions)?;
         let mode = change.actions.iter().map(lock_mode).max().unwrap_or(LockMode::AccessExclusive);
         self.lock_definition(&before, mode, &catalog, cancel).await?;
         self.lock_table(before.id, None, cancel).await?;

@@ -18,5 +18,6 @@ mod dependents;
 mod define;
 mod define_trigger;
 
+pub(super) use self::dependents::qualify_calls;
 pub(super) use self::state::Code;
 pub(super) use self::triggers::{CheckerCode, Write};

@@ -15,11 +15,11 @@ use meridian_proto::sqlstate::{
 use meridian_proto::workspace::workspace_of;
 use meridian_proto::{ColumnId, TableId};
 
-use super::ddl::relation_exists;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
+use crate::exec::new_objects::relation_exists;
 use crate::sql::constraints::{ConstraintSpec, SpecKind, columns_in};
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::syntax::parse_expression;
 
 /// Maximum length of a name in bytes, as in PostgreSQL.

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, UNDEFINED_TABLE, WRONG_OBJECT_TYPE};
 use tokio_util::sync::CancellationToken;
 
+pub(super) use self::alter::check_materialization_kept;
 use super::Session;
 use super::ddl::done;
 use crate::error::SqlError;
@@ -18,7 +19,7 @@ use crate::exec::catalog::StatementCatalog;
 use crate::exec::continuous::Aggregate;
 use crate::outcome::Outcome;
 use crate::sql::continuous::ContinuousStatement;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 impl Session {
     pub(super) async fn continuous(

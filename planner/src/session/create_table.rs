@@ -27,9 +27,15 @@ use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, without_hidden};
 use crate::outcome::{Outcome, OutputColumn};
 use crate::sql::constraints::{ConstraintSpec, SpecKind};
+use crate::sql::name::Name;
 use crate::sql::plan::{Planning, bind, output_columns};
 use crate::sql::sequences::of_type;
-use crate::sql::statement::{CreateTable, CreateTableAs, Insert, InsertSource, Like, Name, OnCommit};
+use crate::sql::statement::CreateTable;
+use crate::sql::statement::CreateTableAs;
+use crate::sql::statement::Insert;
+use crate::sql::statement::InsertSource;
+use crate::sql::statement::Like;
+use crate::sql::statement::OnCommit;
 use crate::sql::table_options;
 
 impl Session {

@@ -5,14 +5,8 @@ use std::sync::Arc;
 use arrow::array::RecordBatch;
 use meridian_proto::catalog::Table;
 use meridian_proto::command::{Command, Reply};
-use meridian_proto::continuous::INTERNAL;
-use meridian_proto::modifier::Modifier;
-use meridian_proto::object::{Object, ObjectKind};
-use meridian_proto::role::Privileges;
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::{
-    DUPLICATE_TABLE, INVALID_SCHEMA_NAME, SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN, UNDEFINED_OBJECT,
-};
+use meridian_proto::sqlstate::{DUPLICATE_TABLE, SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN, UNDEFINED_OBJECT};
 use meridian_proto::{Refusal, TableId};
 use tokio_util::sync::CancellationToken;
 
@@ -22,69 +16,13 @@ use super::query::PlannedQuery;
 use super::rows::RowMaker;
 use super::transaction::meta_deadline;
 use crate::error::SqlError;
-use crate::exec::catalog::{PUBLIC, StatementCatalog, without_hidden};
+use crate::exec::catalog::{StatementCatalog, without_hidden};
 use crate::outcome::Outcome;
-use crate::sql::statement::{Name, TEMPORARY};
 use crate::sql::syntax::parse_query_text;
 use crate::stream::check;
 
 pub(super) fn done(tag: &str) -> Outcome {
     Outcome::Done { tag: tag.to_owned() }
-}
-
-pub(super) fn relation_exists(name: &str) -> SqlError {
-    SqlError::new(DUPLICATE_TABLE, format!("relation \"{name}\" already exists"))
-}
-
-impl StatementCatalog {
-    pub(super) fn schema(&self, name: &str) -> Option<Arc<Object>> {
-        self.objects().into_iter().find(|object| object.kind == ObjectKind::Schema && object.name == name)
-    }
-
-    /// The schema in which a new object is created. The role must be allowed to create objects there.
-    pub(super) fn namespace_for_new(&self, name: &Name) -> Result<String, SqlError> {
-        let is_there = |namespace: &&String| *namespace == PUBLIC || self.schema(namespace).is_some();
-        let namespace = match &name.schema {
-            Some(schema) if schema == TEMPORARY => self.overlay.temporary.as_ref(),
-            // A dump has the tables of continuous aggregates there.
-            Some(schema) if schema == INTERNAL => Some(schema),
-            Some(schema) => Some(schema).filter(is_there),
-            None => self.search_path.iter().find(is_there),
-        };
-        let namespace = namespace.ok_or_else(|| match &name.schema {
-            Some(schema) => SqlError::new(INVALID_SCHEMA_NAME, format!("schema \"{schema}\" does not exist")),
-            None => SqlError::new(INVALID_SCHEMA_NAME, "no schema has been selected to create in"),
-        })?;
-        self.check_schema(namespace, Privileges::CREATE)?;
-        Ok(namespace.clone())
-    }
-
-    /// Finds a table for new rows.
-    pub(super) fn target_of_rows(&self, name: &Name) -> Result<Arc<Table>, SqlError> {
-        let table = self.target(name)?;
-        if table.hypertable().is_some() && self.view.table(table.id).is_some_and(|stored| stored.hypertable().is_none())
-        {
-            let message = format!("table \"{}\" takes no rows until create_hypertable is committed", table.name);
-            return Err(SqlError::unsupported(message).with_hint("COMMIT first, or pass migrate_data => true."));
-        }
-        if self.overlay.repartitioned.contains(&table.id) {
-            let message = format!("table \"{}\" takes no rows until its new partitions are committed", table.name);
-            return Err(SqlError::unsupported(message).with_hint("COMMIT first."));
-        }
-        Ok(table)
-    }
-
-    /// Fails with 42P07 if a table or another object has the name.
-    pub(super) fn check_free(&self, namespace: &str, name: &str) -> Result<(), SqlError> {
-        let qualified = Name { schema: Some(namespace.to_owned()), name: name.to_owned() };
-        self.namespace_of(&qualified).map_or(Ok(()), |_| Err(relation_exists(name)))
-    }
-
-    /// The modifier of a column whose type is not built in.
-    pub(super) fn enum_modifier(&self, name: &Name) -> Result<Modifier, SqlError> {
-        let found = self.object(name).filter(|object| matches!(object.kind, ObjectKind::Enum(_)));
-        found.map(|object| Modifier::Enum(object.oid)).ok_or_else(|| crate::sql::types::unknown(&name.name))
-    }
 }
 
 impl Session {

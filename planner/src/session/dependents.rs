@@ -21,7 +21,7 @@ use super::objects::kind_of;
 use super::workspace::path;
 use crate::error::SqlError;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::syntax::parse_query_text;
 use crate::sql::views::map_relations;
 use crate::supervision::uninterrupted;

@@ -14,6 +14,7 @@ use meridian_proto::sqlstate::{
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
+use super::columns::call_columns;
 use super::columns::schema_of;
 use super::ddl::named_column;
 use super::hypertable::{Seals, check_range_type, interval_of};
@@ -178,7 +179,7 @@ fn hashed_column(call: &SpaceCall, table: &Table, hypertable: &Hypertable) -> Re
 
 /// The row that TimescaleDB's function returns. A dimension's id is its number within the table.
 fn answer(call: &SpaceCall, table: &Table, hypertable: &Hypertable, created: bool) -> Result<Outcome, SqlError> {
-    let columns = call.columns();
+    let columns = call_columns(call.function, call.as_table, call.generalized);
     let schema = Arc::new(schema_of(&columns));
     let text = |text: &str| -> ArrayRef { Arc::new(StringArray::from(vec![text])) };
     let Some(column) = &call.added else {

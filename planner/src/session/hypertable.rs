@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::columns::schema_of;
+use super::columns::{call_columns, computed_columns};
 use super::constraints::{foreign_to_hypertable, ids, referring};
 use super::transaction::meta_deadline;
 use crate::error::SqlError;
@@ -44,7 +45,7 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        let ((positions, columns), mut results) = (call.columns()?, Vec::new());
+        let ((positions, columns), mut results) = (computed_columns(call)?, Vec::new());
         for values in self.computed_arguments(call, parameters, cancel).await? {
             if let Outcome::Rows { rows, .. } =
                 Box::pin(self.run_statement(&call.with_values(values)?, &[], cancel)).await?
@@ -362,7 +363,7 @@ pub(super) fn interval_of(interval: ChunkInterval, time: &SqlType) -> Result<i64
 
 /// The row that TimescaleDB's function returns.
 fn answer(call: &HypertableCall, table: &Table, id: u32, created: bool) -> Result<Outcome, SqlError> {
-    let columns = call.columns();
+    let columns = call_columns(call.function, call.as_table, call.generalized);
     let schema = Arc::new(schema_of(&columns));
     let id_value = i32::try_from(id).unwrap_or(i32::MAX);
     let text = |text: &str| -> ArrayRef { Arc::new(StringArray::from(vec![text])) };

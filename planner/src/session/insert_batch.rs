@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::rows::RowMaker;
 use super::sink::TableWriter;
+use super::values::calls_code;
 use super::write::given_by_values;
 use super::{Prepared, Session};
 use crate::error::SqlError;
@@ -60,7 +61,11 @@ impl Session {
     ) -> Result<Option<Vec<usize>>, SqlError> {
         let mut writer = self.writer_for(insert, &[], cancel).await?;
         // Within one statement a row may refer to a later row.
-        if !writer.is_guarded() || writer.needs_own_rows() || writer.catalog.runs_code(writer.table.id, values) {
+        if !writer.is_guarded()
+            || writer.needs_own_rows()
+            || writer.catalog.has_triggers(writer.table.id)
+            || calls_code(&writer.catalog, values)
+        {
             return Ok(None);
         }
         let given = given_by_values(&writer.table, insert, values)?;

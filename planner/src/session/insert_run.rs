@@ -17,6 +17,7 @@ use super::bound_rows::{BadParameter, Bound, BoundRows};
 use super::rows::RowMaker;
 use super::sink::TableWriter;
 use super::transaction::meta_deadline;
+use super::values::calls_code;
 use super::write::given_by_values;
 use super::{Prepared, Session};
 use crate::error::SqlError;
@@ -181,7 +182,7 @@ impl Session {
 
 impl InsertRun {
     fn fits(&self, insert: &Arc<Insert>, values: &Values, view: &CatalogView) -> bool {
-        if self.writer.catalog.calls_code(values) {
+        if calls_code(&self.writer.catalog, values) {
             return false;
         }
         let shape =

@@ -18,7 +18,11 @@ use super::create_table::{defined, relation_name};
 use super::workspace::path;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
-use crate::sql::statement::{CreateTable, HypertableCall, Insert, InsertSource, Name};
+use crate::sql::name::Name;
+use crate::sql::statement::CreateTable;
+use crate::sql::statement::HypertableCall;
+use crate::sql::statement::Insert;
+use crate::sql::statement::InsertSource;
 use crate::sql::syntax::parse_query_text;
 
 impl Session {

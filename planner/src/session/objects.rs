@@ -27,7 +27,13 @@ use crate::error::SqlError;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::exec::relation::Relation;
 use crate::outcome::Outcome;
-use crate::sql::statement::{CreateObject, DropObjects, Dropped, Name, NewObject, TEMPORARY};
+use crate::session::code::qualify_calls;
+use crate::sql::name::Name;
+use crate::sql::name::TEMPORARY;
+use crate::sql::statement::CreateObject;
+use crate::sql::statement::DropObjects;
+use crate::sql::statement::Dropped;
+use crate::sql::statement::NewObject;
 use crate::sql::syntax::parse_query_text;
 use crate::sql::views::map_relations;
 
@@ -85,7 +91,7 @@ impl Session {
                     (read.schema.as_deref() != Some(namespace))
                         .then(|| format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
                 })?;
-                catalog.qualify_calls(&mut query, &self.planning(catalog));
+                qualify_calls(catalog, &mut query, &self.planning(catalog));
                 ObjectKind::View(self.view(&query, columns).await?)
             }
             NewObject::Sequence { sequence, owner } => {

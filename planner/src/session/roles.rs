@@ -29,9 +29,10 @@ use crate::exec::code::lookup::definition_of;
 use crate::outcome::Outcome;
 use crate::password::verifier_of;
 use crate::settings::{ROLE_MEMORY, Settings};
+use crate::sql::name::Name;
 use crate::sql::plan::Planning;
 use crate::sql::roles::{MemberChange, PrivilegeChange, RoleOptions, RoleSpec, RoleStatement, Target, Targets};
-use crate::sql::statement::{Name, SetValue};
+use crate::sql::statement::SetValue;
 
 /// Attempts to change a role that others change at the same time.
 const TRIES_MAX: u32 = 5;
@@ -792,27 +793,4 @@ fn is_column_sequence(catalog: &StatementCatalog, oid: u32) -> bool {
     objects.any(|object| {
         object.oid == oid && matches!(&object.kind, ObjectKind::Sequence(sequence) if sequence.owner.is_some())
     })
-}
-
-impl RoleStatement {
-    fn tag(&self) -> &'static str {
-        match self {
-            Self::Create { .. } => "CREATE ROLE",
-            Self::Alter { .. } | Self::Rename { .. } | Self::Configure { .. } => "ALTER ROLE",
-            Self::Drop { .. } => "DROP ROLE",
-            Self::Members(MemberChange { is_grant: true, .. }) => "GRANT ROLE",
-            Self::Members(_) => "REVOKE ROLE",
-            Self::Privileges(PrivilegeChange { is_grant: true, .. }) => "GRANT",
-            Self::Privileges(_) => "REVOKE",
-            Self::Defaults { .. } => "ALTER DEFAULT PRIVILEGES",
-            Self::Own { object: Target::Schema(_), .. } => "ALTER SCHEMA",
-            Self::Own { object: Target::Database(_), .. } => "ALTER DATABASE",
-            Self::Own { object: Target::Relation(ObjectClass::Sequence, _), .. } => "ALTER SEQUENCE",
-            Self::Own { object: Target::Routine(name), .. } if name.is_procedure == Some(true) => "ALTER PROCEDURE",
-            Self::Own { object: Target::Routine(_), .. } => "ALTER FUNCTION",
-            Self::Own { .. } => "ALTER VIEW",
-            Self::ReassignOwned { .. } => "REASSIGN OWNED",
-            Self::DropOwned { .. } => "DROP OWNED",
-        }
-    }
 }

@@ -2,19 +2,19 @@
 
 use datafusion::scalar::ScalarValue;
 use meridian_proto::SqlType;
-use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, DUPLICATE_OBJECT, SUCCESSFUL_COMPLETION, UNDEFINED_COLUMN};
+use meridian_proto::sqlstate::{ACTIVE_SQL_TRANSACTION, DUPLICATE_OBJECT, SUCCESSFUL_COMPLETION};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::columns::{column, text_column};
+use super::columns::text_column;
+use super::columns::{call_columns, computed_columns};
 use super::parameter::{is_role, show_all_columns, show_columns};
-use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::system::EXTENSION;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::sql::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use crate::sql::continuous::ContinuousStatement;
-use crate::sql::statement::{ComputedCall, HypertableCall, SpaceCall, Statement};
+use crate::sql::statement::{Statement};
 use crate::sql::syntax::parse_query_text;
 
 /// The types of a statement's parameters, and the columns of its result if it has one.
@@ -206,58 +206,18 @@ impl Session {
                 (plain, Some(show_columns(name)))
             }
             Statement::ShowAll => (plain, Some(show_all_columns())),
-            Statement::CreateHypertable(call) => (plain, Some(call.columns())),
-            Statement::ChangeSpace(call) => (plain, Some(call.columns())),
+            Statement::CreateHypertable(call) => {
+                (plain, Some(call_columns(call.function, call.as_table, call.generalized)))
+            }
+            Statement::ChangeSpace(call) => (plain, Some(call_columns(call.function, call.as_table, call.generalized))),
             Statement::ComputedCall(call) => {
                 let query = parse_query_text(call.query.as_deref().unwrap_or("SELECT 1"))?;
-                (self.describe_query(&query, known).await?.0, Some(call.columns()?.1))
+                (self.describe_query(&query, known).await?.0, Some(computed_columns(call)?.1))
             }
             Statement::Refused(error) => return Err(error.clone()),
             _ => (plain, None),
         })
     }
-}
-
-impl HypertableCall {
-    pub(super) fn columns(&self) -> Vec<OutputColumn> {
-        call_columns(self.function, self.as_table, self.generalized)
-    }
-}
-
-impl SpaceCall {
-    pub(super) fn columns(&self) -> Vec<OutputColumn> {
-        call_columns(self.function, self.as_table, self.generalized)
-    }
-}
-
-impl ComputedCall {
-    /// The selected columns, after their positions among all.
-    pub(super) fn columns(&self) -> Result<(Vec<usize>, Vec<OutputColumn>), SqlError> {
-        let all = call_columns(self.function, self.as_table, self.generalized);
-        if self.selected.is_empty() {
-            return Ok(all.into_iter().enumerate().unzip());
-        }
-        let find = |name: &String| {
-            let found = all.iter().cloned().enumerate().find(|(_, column)| column.name == *name);
-            found.ok_or_else(|| SqlError::new(UNDEFINED_COLUMN, format!("column \"{name}\" does not exist")))
-        };
-        self.selected.iter().map(find).collect()
-    }
-}
-
-/// The columns of a call's result, as TimescaleDB declares them.
-fn call_columns(function: &str, as_table: bool, generalized: bool) -> Vec<OutputColumn> {
-    let (id, names): (_, &[_]) = match function {
-        "set_number_partitions" => {
-            return vec![OutputColumn { catalog_type: Some(CatalogType::Void), ..text_column(function) }];
-        }
-        // A record, as text.
-        _ if !as_table => return vec![text_column(function)],
-        "add_dimension" => ("dimension_id", &["schema_name", "table_name", "column_name"]),
-        _ => ("hypertable_id", &["schema_name", "table_name"]),
-    };
-    let names = names.iter().filter(|_| !generalized).map(|name| text_column(name));
-    [column(id, SqlType::Int4)].into_iter().chain(names).chain([column("created", SqlType::Bool)]).collect()
 }
 
 /// Adds the parameter types of one part of a statement to the known ones. A part calls the parameters of other parts

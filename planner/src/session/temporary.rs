@@ -14,7 +14,9 @@ use super::ddl::done;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
-use crate::sql::statement::{Name, OnCommit, TEMPORARY};
+use crate::sql::name::Name;
+use crate::sql::name::TEMPORARY;
+use crate::sql::statement::OnCommit;
 
 /// The session and those that run its routines share the workspace, so it outlasts a routine that is given up.
 #[derive(Clone)]

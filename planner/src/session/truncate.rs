@@ -17,7 +17,7 @@ use super::workspace::path;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 impl Session {
     pub(super) async fn truncate(

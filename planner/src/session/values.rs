@@ -21,7 +21,9 @@ use super::query::{check_parameters, types_of};
 use super::rows::{RowMaker, assign, read_by};
 use super::sink::TableWriter;
 use crate::error::SqlError;
+use crate::exec::catalog::StatementCatalog;
 use crate::exec::texts::texts_of;
+use crate::sql::code::calls::calls_any;
 use crate::sql::functions::convert::cast_value;
 use crate::sql::insert_values::{Cell, Values};
 use crate::sql::plan::{Planning, bind, one_row};
@@ -190,4 +192,11 @@ fn parameter_for(
             )
         })?,
     })
+}
+
+/// Whether the values call a user's routine. Such a statement cannot share a snapshot or a batch with others.
+pub(super) fn calls_code(catalog: &StatementCatalog, values: &Values) -> bool {
+    let is_routine = |name: &str| catalog.has_routine(name);
+    let mut cells = (0..values.rows).flat_map(|row| (0..values.width).map(move |column| values.cell(row, column)));
+    cells.any(|cell| matches!(cell, Cell::Expression(expr) if calls_any(expr.as_ref(), &is_routine)))
 }

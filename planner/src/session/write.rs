@@ -25,6 +25,7 @@ use super::returning::Written;
 use super::rows::{RowMaker, assign, positions, read_by, why_generated};
 use super::sink::TableWriter;
 use super::statement::{Described, learn_all};
+use super::values::calls_code;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
@@ -59,7 +60,7 @@ impl Session {
                     &self.gateway.base,
                 )?;
                 let (maker, calls_code) =
-                    (self.for_triggers(maker, TriggerEvent::Insert), writer.catalog.calls_code(values));
+                    (self.for_triggers(maker, TriggerEvent::Insert), calls_code(&writer.catalog, values));
                 if !self.code.is_firing() && !calls_code && self.may_begin_run(insert, &writer.table, parameters) {
                     return Box::pin(self.begin_run(insert, values, writer, maker, parameters)).await;
                 }

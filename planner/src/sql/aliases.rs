@@ -7,8 +7,8 @@ use datafusion::sql::sqlparser::ast::{
     Expr, Ident, Query, Select, SelectItem, SelectItemQualifiedWildcardKind, TableAlias, TableFactor, VisitorMut,
 };
 
-use super::ddl::identifier;
 use super::names::HIDDEN;
+use crate::sql::name::identifier;
 use crate::sql::walk::WalkMut;
 
 /// Renames every table of a query, and every use of its name, to a name that no column has.

@@ -6,11 +6,14 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::compression::{CompressionChange, OrderByName};
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
-use super::statement::{CompressionOptions, Name, AlterCompression, Statement};
+use super::statement::CompressionOptions;
+use super::statement::AlterCompression;
+use super::statement::Statement;
 use super::syntax::parse_sql;
 use super::table_change::{self, TableChange};
 use super::tokens::{Cursor, tokenize};
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 const NAMESPACE: &str = "timescaledb";
 

@@ -9,11 +9,12 @@ use datafusion::sql::sqlparser::ast::{
 };
 
 use super::calls::function_name;
-use super::ddl::{identifier, object_name};
 use super::functions::session;
 use super::hypertable::{argument_expr, argument_name};
-use super::statement::Name;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 use crate::sql::walk::{visit_expressions, visit_expressions_mut};
 
 /// Column of a bucket that the select list leaves out, by TimescaleDB's name.

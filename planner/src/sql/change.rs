@@ -8,13 +8,18 @@ use datafusion::sql::sqlparser::ast;
 use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::{SYNTAX_ERROR, UNDEFINED_COLUMN};
 
-use super::ddl::{identifier, object_name};
 use super::returning::Returning;
 use super::spellings::{CONDITION_QUOTE, is_only};
-use super::statement::{ConflictTarget, ConflictUpdate, Name, OnConflict, Statement};
+use super::statement::ConflictTarget;
+use super::statement::ConflictUpdate;
+use super::statement::OnConflict;
+use super::statement::Statement;
 use super::syntax::{parse_expression, parse_query_text, parse_sql};
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 use crate::sql::walk::{visit_expressions, visit_expressions_mut, visit_relations};
 
 /// Column that numbers the rows of a joined target table, so that each row is changed only once.

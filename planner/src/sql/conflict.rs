@@ -7,10 +7,10 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::catalog::Table;
 
 use super::change::{ROW_NUMBER, any_expression, has_query, is_default, numbered_items, parameter_number, select};
-use super::ddl::identifier;
 use super::statement::ConflictUpdate;
 use super::syntax::parse_expression;
 use crate::error::SqlError;
+use crate::sql::name::identifier;
 use crate::sql::walk::visit_expressions_mut;
 
 /// Names of the relations with the existing rows and with the offered ones. [`ROW_NUMBER`] pairs their rows.

@@ -9,11 +9,14 @@ use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::constraint::{Key, ReferenceAction, Timing};
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 
-use super::ddl::{bare_text, identifier, object_name};
-use super::statement::{Name, Statement};
+use super::ddl::bare_text;
+use super::statement::Statement;
 use super::syntax::parse_expression;
 use super::tokens::{Cursor, offset_of, slice, tokenize};
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 use crate::sql::walk::{visit_expressions, visit_expressions_mut};
 
 /// A constraint as written in a statement, with columns and tables by name.

@@ -9,11 +9,13 @@ use meridian_proto::TimeRange;
 use super::alter::{Definition, alter_table, boolean, compression_options, definitions};
 use super::create_table::{column_names, without_data};
 use super::definitions::qualified;
-use super::statement::{CompressionOptions, Name, Statement};
+use super::statement::CompressionOptions;
+use super::statement::Statement;
 use super::syntax::parse_query;
 use super::table_change::TableAction;
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 #[derive(Clone, Debug)]
 pub enum ContinuousStatement {

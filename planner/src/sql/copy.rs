@@ -8,10 +8,13 @@ use meridian_pgtypes::Encoding;
 use meridian_pgtypes::copy::{CopyColumns, CopyFormat, CopyHeader, CopyOptions, encoding};
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
-use super::statement::{CopyFrom, CopyTo, Name, Statement};
+use super::statement::CopyFrom;
+use super::statement::CopyTo;
+use super::statement::Statement;
 use super::syntax::{parse_query, parse_query_text};
 use super::tokens::{Cursor, slice};
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 /// Reads a statement after the word COPY.
 pub(super) fn parse_copy(cursor: &mut Cursor) -> Result<Statement, SqlError> {

@@ -6,11 +6,17 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_proto::sqlstate::INVALID_TABLE_DEFINITION;
 
 use super::ddl::create_table;
-use super::statement::{CreateTable, CreateTableAs, Like, Name, OnCommit, Statement, TEMPORARY};
+use super::statement::CreateTable;
+use super::statement::CreateTableAs;
+use super::statement::Like;
+use super::statement::OnCommit;
+use super::statement::Statement;
 use super::syntax::{parse_query, parse_sql};
 use super::table_options;
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::TEMPORARY;
 
 pub(super) fn parse_create_table(cursor: &mut Cursor) -> Result<Statement, SqlError> {
     let (text, (all, has_rows)) = (cursor.text, without_data(cursor.rest()));

@@ -9,11 +9,13 @@ use meridian_proto::sqlstate::{DUPLICATE_COLUMN, FEATURE_NOT_SUPPORTED, SYNTAX_E
 use meridian_proto::{ColumnId, SqlType};
 
 use super::constraints;
+use super::name::{identifier, object_name};
 use super::sequences::{of_type, serial_type, with_options};
-use super::statement::{CreateTable, Name};
+use super::statement::CreateTable;
 use super::table_change::NewColumn;
 use super::types::{modifier, sql_type};
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 pub(super) fn create_table(table: &ast::CreateTable) -> Result<CreateTable, SqlError> {
     refuse_forms(table)?;
@@ -158,22 +160,6 @@ fn check_default(expr: &Expr) -> Result<(), SqlError> {
             Err(SqlError::new(FEATURE_NOT_SUPPORTED, "cannot use subquery in DEFAULT expression"))
         }
         _ => Ok(()),
-    }
-}
-
-/// The name of an identifier, in lower case unless quoted.
-pub(crate) fn identifier(name: &ast::Ident) -> String {
-    if name.quote_style.is_some() { name.value.clone() } else { name.value.to_lowercase() }
-}
-
-/// `name`, `schema.name` or `database.schema.name`.
-pub(crate) fn object_name(name: &ast::ObjectName) -> Result<Name, SqlError> {
-    let parts: Option<Vec<String>> = name.0.iter().map(|part| part.as_ident().map(identifier)).collect();
-    match parts.as_deref() {
-        Some([table]) => Ok(Name { schema: None, name: table.clone() }),
-        Some([schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
-        Some([_, schema, table]) => Ok(Name { schema: Some(schema.clone()), name: table.clone() }),
-        _ => Err(SqlError::new(SYNTAX_ERROR, format!("improper qualified name (too many dotted names): {name}"))),
     }
 }
 

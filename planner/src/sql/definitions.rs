@@ -5,9 +5,16 @@ use meridian_proto::sqlstate::{INVALID_NAME, SYNTAX_ERROR, UNIQUE_VIOLATION};
 
 use super::roles::RoleSpec;
 use super::sequences::sequence_change;
-use super::statement::{AlterObject, Commented, CreateObject, Dropped, Name, NewObject, ObjectChange, Statement};
+use super::statement::AlterObject;
+use super::statement::Commented;
+use super::statement::CreateObject;
+use super::statement::Dropped;
+use super::statement::NewObject;
+use super::statement::ObjectChange;
+use super::statement::Statement;
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 /// `CREATE TYPE name AS ENUM ('label', ...)`
 pub(super) fn create_type(cursor: &mut Cursor) -> Result<Statement, SqlError> {

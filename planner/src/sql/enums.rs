@@ -26,8 +26,8 @@ use meridian_proto::modifier::Modifier;
 
 use super::ddl::user_type;
 use super::errors::external;
-use super::statement::Name;
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 #[derive(Debug, PartialEq, Eq, Hash)]
 pub(crate) struct EnumType {

@@ -3,9 +3,11 @@
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use meridian_pgtypes::Format;
+use meridian_proto::sqlstate::{READ_ONLY_SQL_TRANSACTION, SUCCESSFUL_COMPLETION};
 
 use crate::advisory::AdvisoryLocks;
-use crate::outcome::Notices;
+use crate::error::SqlError;
+use crate::outcome::{Notice, Notices};
 use crate::sequences::Sequences;
 use crate::settings::Settings;
 
@@ -34,6 +36,20 @@ pub(crate) struct Environment {
 impl Environment {
     pub(crate) fn settings(&self) -> MutexGuard<'_, Settings> {
         self.settings.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Refuses a function in a read-only transaction.
+    pub(crate) fn check_may_write(&self, function: &str) -> Result<(), SqlError> {
+        if !self.read_only {
+            return Ok(());
+        }
+        Err(SqlError::new(READ_ONLY_SQL_TRANSACTION, format!("cannot execute {function}() in a read-only transaction")))
+    }
+
+    pub(crate) fn tell(&self, severity: &'static str, message: String, hint: Option<&str>) {
+        let notice =
+            Notice { severity, sqlstate: SUCCESSFUL_COMPLETION.to_owned(), message, hint: hint.map(str::to_owned) };
+        self.notices.lock().unwrap_or_else(PoisonError::into_inner).push(notice);
     }
 
     /// The time zone's name in the form that `timezone()` reads; `None` for UTC.

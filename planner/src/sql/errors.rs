@@ -18,7 +18,7 @@ use meridian_proto::sqlstate::{
     UNDEFINED_FUNCTION, UNDEFINED_TABLE,
 };
 
-use super::missing::unknown_function;
+use super::missing::{unknown_function, unknown_type};
 use crate::error::SqlError;
 
 /// Wraps one of our errors, so that it can pass through DataFusion.
@@ -437,7 +437,7 @@ fn not_implemented(message: &str) -> SqlError {
     if let Some(name) =
         between(message, "Unsupported SQL type ", "\n").or_else(|| message.strip_prefix("Unsupported SQL type "))
     {
-        return super::types::unknown(name.trim());
+        return unknown_type(name.trim());
     }
     if let Some(error) = cast_refusal(message) {
         return error;

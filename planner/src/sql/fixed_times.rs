@@ -7,10 +7,10 @@ use datafusion::sql::sqlparser::ast::{self, BinaryOperator, Expr, Value};
 use meridian_pgtypes::{Format, to_text};
 use meridian_proto::SqlType;
 
-use super::ddl::identifier;
 use super::functions::convert::constant;
 use super::types::sql_type;
 use super::walk::visit_expressions_mut;
+use crate::sql::name::identifier;
 
 /// Rewrites the texts that are cast to timestamptz, or compared with a column for which `is_time` holds.
 pub(crate) fn fix_times(query: &mut ast::Query, is_time: &dyn Fn(&str) -> bool, format: &Format) {

@@ -20,10 +20,10 @@ use datafusion::sql::sqlparser::ast::{
 use meridian_proto::SqlType;
 
 use self::scope::{Columns, Scope};
-use super::ddl::identifier;
 use super::plan::Planning;
-use super::statement::Name;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
 use crate::sql::walk::Walk;
 
 /// Tells the names of the columns of a statement's relations.

@@ -13,8 +13,14 @@ use meridian_proto::sqlstate::{
 };
 use meridian_proto::time::US_PER_DAY;
 
-use super::statement::{ChunkInterval, ComputedCall, HypertableCall, Name, Partitioning, SpaceCall, Statement};
+use super::statement::ChunkInterval;
+use super::statement::ComputedCall;
+use super::statement::HypertableCall;
+use super::statement::Partitioning;
+use super::statement::SpaceCall;
+use super::statement::Statement;
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 const CLASSIC: [&str; 17] = [
     "relation",

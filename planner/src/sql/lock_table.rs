@@ -3,9 +3,11 @@
 use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::table_lock::LockMode;
 
-use super::statement::{LockTables, Name, Statement};
+use super::statement::LockTables;
+use super::statement::Statement;
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 /// `LOCK [TABLE] [ONLY] name [*], ... [IN mode MODE] [NOWAIT]`
 pub(super) fn lock(cursor: &mut Cursor) -> Result<Statement, SqlError> {

@@ -7,11 +7,12 @@ use meridian_proto::catalog::Table;
 use meridian_proto::sqlstate::UNDEFINED_TABLE;
 
 use super::change::{Target, numbered_items};
-use super::ddl::{identifier, object_name};
 use super::returning::factors;
-use super::statement::Name;
 use super::syntax::parse_query_text;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 
 #[derive(Clone, Debug)]
 pub struct LockingQuery {

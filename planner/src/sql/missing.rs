@@ -1,6 +1,7 @@
-//! Names of PostgreSQL's functions, to tell a function that is not supported yet from a misspelt name.
+//! Errors for unknown functions and types. The names of PostgreSQL's functions tell one that is not supported yet
+//! from a misspelt name.
 
-use meridian_proto::sqlstate::UNDEFINED_FUNCTION;
+use meridian_proto::sqlstate::{UNDEFINED_FUNCTION, UNDEFINED_OBJECT};
 
 use crate::error::SqlError;
 
@@ -109,6 +110,11 @@ pub(super) fn unknown_function(name: &str) -> SqlError {
     }
     SqlError::new(UNDEFINED_FUNCTION, format!("function {name} does not exist"))
         .with_hint("No function matches the given name and argument types. You might need to add explicit type casts.")
+}
+
+pub(crate) fn unknown_type(name: &str) -> SqlError {
+    let name = name.to_ascii_lowercase();
+    SqlError::new(UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.trim_matches('"')))
 }
 
 #[cfg(test)]

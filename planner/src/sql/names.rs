@@ -7,7 +7,7 @@ use datafusion::sql::sqlparser::ast::{
     self, AccessExpr, CastKind, DataType, Expr, Ident, Query, Select, SelectItem, SetExpr, TimezoneInfo, Value,
 };
 
-use super::ddl::identifier;
+use crate::sql::name::identifier;
 
 /// First character of the hidden part of a name. No client can write it.
 pub(super) const HIDDEN: char = '\u{1}';

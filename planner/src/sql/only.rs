@@ -6,11 +6,12 @@ use datafusion::sql::sqlparser::ast::{Ident, ObjectName, Query, TableFactor, Vis
 use meridian_hyperfunctions::quote_identifier;
 
 use super::change::select;
-use super::ddl::{identifier, object_name};
 use super::spellings::is_only;
-use super::statement::Name;
 use super::walk::WalkMut;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 
 /// Replaces each hypertable after ONLY by a subquery without rows.
 pub(super) fn exclude_chunks(tree: &mut impl VisitMut, is_hypertable: &dyn Fn(&Name) -> bool) -> Result<(), SqlError> {

@@ -39,29 +39,6 @@ fn sent_as(catalog_type: CatalogType) -> SqlType {
     }
 }
 
-impl Query {
-    /// Parameters whose only use is a cast to a catalog type, counted from 0, with that type. Clients are told exactly
-    /// these types: some have built-in support only for them, and would query the catalog for any other.
-    pub(crate) fn catalog_parameters(&self) -> Vec<(usize, CatalogType)> {
-        let Some(tree) = self.tree.get() else { return Vec::new() };
-        let mut found = Vec::new();
-        let _: ControlFlow<()> = visit_expressions(tree.as_ref(), |expr| {
-            if let Expr::Cast { expr, data_type, .. } = expr
-                && let (Some(number), Some(catalog_type)) = (parameter(expr), CatalogType::of_cast(data_type))
-                && !catalog_type.is_named()
-            {
-                found.extend(number.checked_sub(1).map(|index| (index, catalog_type)));
-            }
-            ControlFlow::Continue(())
-        });
-        if !found.is_empty() {
-            let uses = parameter_uses(tree);
-            found.retain(|(index, _)| uses.get(&(index + 1)) == Some(&1));
-        }
-        found
-    }
-}
-
 /// The number of uses of each parameter in a query.
 pub(crate) fn parameter_uses(query: &ast::Query) -> BTreeMap<usize, usize> {
     let mut uses = BTreeMap::new();
@@ -177,6 +154,27 @@ fn unlimited(sql_type: SqlType) -> SqlType {
         SqlType::Char(_) => SqlType::Text,
         other => other,
     }
+}
+
+/// Parameters whose only use is a cast to a catalog type, counted from 0, with that type. Clients are told exactly
+/// these types: some have built-in support only for them, and would query the catalog for any other.
+pub(crate) fn catalog_parameters(query: &Query) -> Vec<(usize, CatalogType)> {
+    let Some(tree) = query.parsed() else { return Vec::new() };
+    let mut found = Vec::new();
+    let _: ControlFlow<()> = visit_expressions(tree.as_ref(), |expr| {
+        if let Expr::Cast { expr, data_type, .. } = expr
+            && let (Some(number), Some(catalog_type)) = (parameter(expr), CatalogType::of_cast(data_type))
+            && !catalog_type.is_named()
+        {
+            found.extend(number.checked_sub(1).map(|index| (index, catalog_type)));
+        }
+        ControlFlow::Continue(())
+    });
+    if !found.is_empty() {
+        let uses = parameter_uses(tree);
+        found.retain(|(index, _)| uses.get(&(index + 1)) == Some(&1));
+    }
+    found
 }
 
 #[cfg(test)]

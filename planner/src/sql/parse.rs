@@ -15,7 +15,6 @@ use super::code::statement::{CodeStatement, ROUTINE_WORDS};
 use super::continuous::{is_about_aggregate, materialized_view};
 use super::copy::parse_copy;
 use super::cursors::{close, declare, fetch};
-use super::ddl::{identifier, object_name};
 use super::definitions::{alter_object, changes_owner, comment_on, create_type};
 use super::dialect::Postgres;
 use super::discard::{discard, unlisten};
@@ -23,10 +22,18 @@ use super::extensions::create_extension;
 use super::hypertable::find_call;
 use super::lock_table::lock;
 use super::savepoints::{release, rollback_to, savepoint};
-use super::statement::{
-    CreateObject, CreateTableAs, DropObjects, Dropped, ExplainOptions, Isolation, Name, NewObject, OnCommit, Query,
-    SetValue, Statement, TransactionModes,
-};
+use super::statement::CreateObject;
+use super::statement::CreateTableAs;
+use super::statement::DropObjects;
+use super::statement::Dropped;
+use super::statement::ExplainOptions;
+use super::statement::Isolation;
+use super::statement::NewObject;
+use super::statement::OnCommit;
+use super::statement::Query;
+use super::statement::SetValue;
+use super::statement::Statement;
+use super::statement::TransactionModes;
 use super::syntax::{parse_query, parse_query_text, parse_sql, parser_error};
 use super::tokens::{Cursor, slice, split, syntax_error, tokenize};
 use super::types::sql_type;
@@ -34,6 +41,9 @@ use super::vacuum::{cluster, reindex, vacuum};
 use super::{change, create_table, roles, sequences, table_change, writes};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 use crate::supervision::{checkpoint, interruptible};
 
 /// Parses a text with any number of statements.

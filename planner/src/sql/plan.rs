@@ -35,7 +35,7 @@ use meridian_proto::modifier::Modifier;
 use meridian_proto::object::View;
 use meridian_proto::sqlstate::{
     AMBIGUOUS_COLUMN, FEATURE_NOT_SUPPORTED, GROUPING_ERROR, INTERNAL_ERROR, UNDEFINED_FUNCTION, UNDEFINED_PARAMETER,
-    UNDEFINED_TABLE, WINDOWING_ERROR,
+    WINDOWING_ERROR,
 };
 use meridian_proto::types::SQL_TYPE_KEY;
 
@@ -69,6 +69,7 @@ use super::lateral_sets::LateralSets;
 use super::long_lists::halve_long_lists;
 use super::missing::{is_rewritten, unknown_function};
 use super::multisets::Multisets;
+use super::name::no_such_table;
 use super::names::{HIDDEN, shown};
 use super::null_keys::with_null_keys;
 use super::numeric_plans::Numerics;
@@ -82,7 +83,6 @@ use super::rewrite::{rewrite_expression, rewrite_query};
 use super::select_lists::{carry_sort_keys, hide_repeated_names, lacks_sort_keys};
 use super::semantics::Semantics;
 use super::set_function::{SetCall, SetFunction};
-use super::statement::Name;
 use super::subqueries::SingleRows;
 use super::syntax::parse_query_text;
 use super::untyped::Untyped;
@@ -90,6 +90,7 @@ use super::values::unify_values;
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::outcome::OutputColumn;
+use crate::sql::name::Name;
 use crate::supervision::{checkpoint, interruptible};
 
 /// Number of partitions in which a gateway executes a query in parallel.
@@ -734,17 +735,6 @@ pub(crate) fn output_columns(plan: &LogicalPlan) -> Result<Vec<OutputColumn>, Sq
         Ok(OutputColumn { name, sql_type, catalog_type, enum_oid, typmod, table_oid: 0, attnum: 0 })
     };
     plan.schema().fields().iter().map(column).collect()
-}
-
-pub(crate) fn no_such_table(schema: Option<&str>, name: &str) -> SqlError {
-    let full = schema.map_or_else(|| name.to_owned(), |schema| format!("{schema}.{name}"));
-    SqlError::new(UNDEFINED_TABLE, format!("relation \"{full}\" does not exist"))
-}
-
-impl Name {
-    pub(crate) fn not_found(&self) -> SqlError {
-        no_such_table(self.schema.as_deref(), &self.name)
-    }
 }
 
 impl ContextProvider for Planning<'_> {

@@ -6,8 +6,8 @@ use datafusion::sql::sqlparser::ast;
 use meridian_proto::catalog::Table;
 
 use super::change::{Target, has_query, select, value_name};
-use super::ddl::identifier;
 use crate::error::SqlError;
+use crate::sql::name::identifier;
 use crate::sql::walk::visit_expressions_mut;
 
 /// Name of the relation with the written rows.

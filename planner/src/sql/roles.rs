@@ -6,9 +6,11 @@ use meridian_proto::sqlstate::{INVALID_GRANT_OPERATION, SYNTAX_ERROR};
 
 use super::code::routine::RoutineName;
 use super::code::statement::ROUTINE_WORDS;
-use super::statement::{Name, SetValue, Statement};
+use super::statement::SetValue;
+use super::statement::Statement;
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum RoleStatement {
@@ -466,6 +468,29 @@ fn check_kind(privileges: Option<Privileges>, targets: &Targets) -> Result<(), S
         ObjectClass::Routine => "function",
     };
     Err(SqlError::new(INVALID_GRANT_OPERATION, format!("invalid privilege type {wrong} for {kind}")))
+}
+
+impl RoleStatement {
+    pub(crate) fn tag(&self) -> &'static str {
+        match self {
+            Self::Create { .. } => "CREATE ROLE",
+            Self::Alter { .. } | Self::Rename { .. } | Self::Configure { .. } => "ALTER ROLE",
+            Self::Drop { .. } => "DROP ROLE",
+            Self::Members(MemberChange { is_grant: true, .. }) => "GRANT ROLE",
+            Self::Members(_) => "REVOKE ROLE",
+            Self::Privileges(PrivilegeChange { is_grant: true, .. }) => "GRANT",
+            Self::Privileges(_) => "REVOKE",
+            Self::Defaults { .. } => "ALTER DEFAULT PRIVILEGES",
+            Self::Own { object: Target::Schema(_), .. } => "ALTER SCHEMA",
+            Self::Own { object: Target::Database(_), .. } => "ALTER DATABASE",
+            Self::Own { object: Target::Relation(ObjectClass::Sequence, _), .. } => "ALTER SEQUENCE",
+            Self::Own { object: Target::Routine(name), .. } if name.is_procedure == Some(true) => "ALTER PROCEDURE",
+            Self::Own { object: Target::Routine(_), .. } => "ALTER FUNCTION",
+            Self::Own { .. } => "ALTER VIEW",
+            Self::ReassignOwned { .. } => "REASSIGN OWNED",
+            Self::DropOwned { .. } => "DROP OWNED",
+        }
+    }
 }
 
 #[cfg(test)]

@@ -13,10 +13,10 @@ use meridian_fragment::PlanWalk;
 
 use super::calls::function_name;
 use super::change::{any_expression, select};
-use super::ddl::identifier;
 use super::names::{HIDDEN, column_name};
 use super::walk::WalkMut;
 use crate::error::SqlError;
+use crate::sql::name::identifier;
 
 /// The column that keeps the elements of a set in their order.
 const PLACE: &str = "meridian.place";

@@ -6,10 +6,13 @@ use meridian_proto::SqlType;
 use meridian_proto::object::Sequence;
 use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
-use super::statement::{CreateObject, Name, NewObject, Statement};
+use super::statement::CreateObject;
+use super::statement::NewObject;
+use super::statement::Statement;
 use super::syntax::parse_expression;
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 /// The options of a sequence, as written.
 #[derive(Clone, Debug, Default)]

@@ -9,7 +9,6 @@ use meridian_pgtypes::copy::CopyOptions;
 use meridian_proto::constraint::Generated;
 use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
-use meridian_proto::sqlstate::INVALID_NAME;
 use meridian_proto::table_lock::LockMode;
 use meridian_proto::{ColumnId, SqlType};
 
@@ -20,11 +19,11 @@ use super::continuous::ContinuousStatement;
 use super::cut::Fingerprint;
 use super::insert_values::Values;
 use super::locking::LockingQuery;
+use super::name::Name;
 use super::returning::Returning;
 use super::roles::{RoleSpec, RoleStatement};
 use super::sequences::SequenceChange;
 use super::table_change::TableChange;
-use super::tokens::{Cursor, tokenize};
 use super::writes::{Merge, Steps};
 use crate::error::SqlError;
 
@@ -208,30 +207,13 @@ impl Query {
         Self { fingerprint: Some(Arc::new(fingerprint)), tree: Arc::default() }
     }
 
+    /// The syntax tree, if the text was parsed already.
+    pub(crate) fn parsed(&self) -> Option<&Arc<ast::Query>> {
+        self.tree.get()
+    }
+
     pub(crate) fn fingerprint(&self) -> Option<&Arc<Fingerprint>> {
         self.fingerprint.as_ref()
-    }
-}
-
-/// The name by which a session calls its own temporary schema.
-pub(crate) const TEMPORARY: &str = "pg_temp";
-
-/// A table's name as written.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Name {
-    pub schema: Option<String>,
-    pub name: String,
-}
-
-impl Name {
-    /// Reads a `regclass`: `name` or `schema.name`, in lower case unless quoted.
-    pub(crate) fn parse(text: &str) -> Result<Self, SqlError> {
-        let invalid = || SqlError::new(INVALID_NAME, format!("invalid name syntax: \"{text}\""));
-        let tokens = tokenize(text).map_err(|_| invalid())?;
-        let mut cursor = Cursor::new(text, &tokens);
-        let (schema, name) = cursor.qualified().map_err(|_| invalid())?;
-        cursor.expect_end().map_err(|_| invalid())?;
-        Ok(Self { schema, name })
     }
 }
 

@@ -9,13 +9,18 @@ use meridian_proto::object::Sequence;
 use meridian_proto::schema::Column;
 
 use super::constraints::{self, ConstraintSpec, SpecKind, plain_column};
-use super::ddl::{bare_text, identifier, new_column, object_name, stored_type, user_type};
+use super::ddl::bare_text;
+use super::ddl::new_column;
+use super::ddl::stored_type;
+use super::ddl::user_type;
 use super::roles::RoleSpec;
 use super::sequences::{SequenceChange, sequence_change};
-use super::statement::Name;
 use super::tokens::Cursor;
 use super::types::modifier;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 
 #[derive(Clone, Debug)]
 pub struct TableChange {

@@ -11,9 +11,9 @@ use meridian_proto::sqlstate::INVALID_PARAMETER_VALUE;
 use meridian_proto::time::US_PER_DAY;
 
 use super::alter::{Definition, boolean, column_list, definitions, value};
-use super::statement::Name;
 use super::tokens::Cursor;
 use crate::error::SqlError;
+use crate::sql::name::Name;
 
 const NAMES: [&str; 10] = [
     "hypertable",

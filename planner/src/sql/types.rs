@@ -6,8 +6,9 @@ use arrow::datatypes::{Field, Schema, SchemaRef};
 use datafusion::sql::sqlparser::ast::{ArrayElemTypeDef, CharacterLength, DataType, ExactNumberInfo, TimezoneInfo};
 use meridian_proto::SqlType;
 use meridian_proto::modifier::{DIGITS_MAX, Fields, Modifier};
-use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR, UNDEFINED_OBJECT};
+use meridian_proto::sqlstate::{INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
+use super::missing::unknown_type;
 use crate::error::SqlError;
 
 /// The schema of rows that a gateway creates itself.
@@ -64,7 +65,7 @@ pub(crate) fn sql_type(data_type: &DataType) -> Result<SqlType, SqlError> {
             element => SqlType::Array(Box::new(element)),
         },
         DataType::Custom(name, arguments) => custom(&name.to_string(), arguments)?,
-        other => return Err(unknown(&other.to_string())),
+        other => return Err(unknown_type(&other.to_string())),
     })
 }
 
@@ -83,12 +84,7 @@ fn custom(name: &str, arguments: &[String]) -> Result<SqlType, SqlError> {
     if folded == "bpchar" && arguments.is_empty() {
         return Ok(SqlType::Text);
     }
-    SqlType::parse(&text).ok_or_else(|| unknown(name))
-}
-
-pub(crate) fn unknown(name: &str) -> SqlError {
-    let name = name.to_ascii_lowercase();
-    SqlError::new(UNDEFINED_OBJECT, format!("type \"{}\" does not exist", name.trim_matches('"')))
+    SqlType::parse(&text).ok_or_else(|| unknown_type(name))
 }
 
 fn float(precision: ExactNumberInfo) -> Result<SqlType, SqlError> {

@@ -6,12 +6,13 @@ use std::sync::Arc;
 use datafusion::sql::sqlparser::ast::{self};
 use meridian_hyperfunctions::quote_identifier;
 
-use super::ddl::{identifier, object_name};
 use super::only::spell_out;
 use super::spellings::is_only;
-use super::statement::Name;
 use super::syntax::parse_query_text;
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 use crate::sql::walk::WalkMut;
 
 /// The text of a query after `replace` has seen each of its relations. A replacement is the text of another relation or

@@ -9,14 +9,19 @@ use datafusion::sql::sqlparser::ast::{self, VisitMut};
 use meridian_proto::sqlstate::SYNTAX_ERROR;
 
 use super::change::{self, Change, Target, all_of, has_query, is_default, numbered_items, select};
-use super::ddl::{identifier, object_name};
 use super::insert_values::Values;
 use super::locking::locking_query;
 use super::returning::Returning;
-use super::statement::{Insert, InsertSource, Name, Query, Statement};
+use super::statement::Insert;
+use super::statement::InsertSource;
+use super::statement::Query;
+use super::statement::Statement;
 use super::syntax::parse_sql;
 use super::tokens::{Cursor, tokenize};
 use crate::error::SqlError;
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 use crate::sql::walk::{Walk, WalkMut};
 
 #[derive(Clone, Debug)]

@@ -9,7 +9,7 @@ use super::Call;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::code::datum::Datum;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 const FUNCTIONS_SCHEMA: &str = "_timescaledb_functions";
 

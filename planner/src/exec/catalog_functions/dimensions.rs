@@ -14,7 +14,7 @@ use crate::exec::catalog::StatementCatalog;
 use crate::exec::continuous::time_column;
 use crate::exec::relation::Relation;
 use crate::schedule::length_us;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 /// `set_chunk_time_interval(hypertable, interval, dimension_name)`
 pub(super) async fn set_chunk_interval(mut call: Call) -> Answer {

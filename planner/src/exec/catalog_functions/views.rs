@@ -9,7 +9,7 @@ use super::jobs::{config_value, time_value};
 use super::policies::application_name;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::virtual_table::{Row, count, text};
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 type Columns = &'static [(&'static str, SqlType)];
 

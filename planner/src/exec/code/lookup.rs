@@ -19,10 +19,11 @@ use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::sql::code::calls::CallName;
 use crate::sql::code::qualified;
 use crate::sql::code::routine::{Routine, RoutineName};
+use crate::sql::missing::unknown_type;
+use crate::sql::name::Name;
 use crate::sql::plan::Relations;
-use crate::sql::statement::Name;
 use crate::sql::syntax::parse_expression;
-use crate::sql::types::{sql_type, unknown};
+use crate::sql::types::sql_type;
 
 pub(crate) const DISTRIBUTED_EXEC: &str = "distributed_exec";
 /// Language of the routines that the gateway implements itself.
@@ -202,7 +203,7 @@ impl StatementCatalog {
                 Some(of) => Ok(Type::named(of.name())),
                 None => sql_type(&data_type).map(Type::from),
             },
-            _ => Err(unknown(text)),
+            _ => Err(unknown_type(text)),
         };
         built_in.map(Declared::Value).or_else(|error| {
             let Ok(name) = Name::parse(text) else { return Err(error) };

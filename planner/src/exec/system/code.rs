@@ -13,7 +13,7 @@ use crate::exec::catalog::StatementCatalog;
 use crate::exec::code::lookup::definition_of;
 use crate::sql::code::routine::{Mode, Parameter, Routine};
 use crate::sql::code::{literal, qualified};
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 pub(super) const PG_PROC: u32 = 1255;
 pub(super) const PG_TRIGGER: u32 = 2620;

@@ -6,8 +6,8 @@ use super::relations::schemas;
 use super::values::Named;
 use crate::exec::catalog::StatementCatalog;
 use crate::sql::enums::EnumType;
+use crate::sql::name::Name;
 use crate::sql::plan::Relations;
-use crate::sql::statement::Name;
 
 pub(super) fn types(catalog: &StatementCatalog) -> Vec<Named> {
     let schemas = schemas(catalog);

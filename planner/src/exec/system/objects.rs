@@ -16,7 +16,7 @@ use crate::exec::actor::{role_id, role_name};
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::relation::{Relation, qualified_chunk_name};
 use crate::sql::identifiers::Objects;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 /// All objects of a statement. They are collected only once, since lookups happen for every row.
 #[derive(Debug)]

@@ -16,7 +16,7 @@ use tokio::time::Instant;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::virtual_table::{Row, VirtualTable};
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::types::row_schema;
 
 /// Longest wait for the meta group, which alone knows the position of a sequence.

@@ -8,8 +8,9 @@ use meridian_proto::modifier::Modifier;
 use super::fixed::{TypeRow, types};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
+use crate::sql::missing::unknown_type;
 use crate::sql::syntax::parse_expression;
-use crate::sql::types::{sql_type, unknown};
+use crate::sql::types::sql_type;
 
 /// The type of a column in a catalog.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -115,7 +116,7 @@ pub(super) fn type_by_name(name: &str) -> Result<u32, SqlError> {
     if let Some(row) = types().iter().find(|row| row.name == short && row.name != "char") {
         return Ok(row.oid);
     }
-    let missing = || unknown(name);
+    let missing = || unknown_type(name);
     let expr = parse_expression(&format!("CAST(NULL AS {name})")).map_err(|_| missing())?;
     let datafusion::sql::sqlparser::ast::Expr::Cast { data_type, .. } = expr else { return Err(missing()) };
     match CatalogType::of_cast(&data_type) {

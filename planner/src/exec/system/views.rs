@@ -10,7 +10,7 @@ use super::values::{Named, Value};
 use crate::activity::{Kept, KeptKind};
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::settings::listing::Listed;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::views::map_relations;
 
 pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>> {

@@ -11,7 +11,7 @@ use super::statements::only;
 use crate::error::SqlError;
 use crate::gateway::columnar::import::{column_type, import};
 use crate::outcome::Outcome;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::stream::cancellable;
 
 /// Bad rows that one batch may have. Finding each takes several statements, and more of them mean a wrong program.

@@ -10,12 +10,13 @@ use meridian_client::v1::{
 };
 use tonic::{Request, Response, Status};
 
+use super::status::{report_of, status_of};
 use super::{Pending, open};
 use crate::error::SqlError;
 use crate::gateway::call::Call;
 use crate::gateway::call::statements::{Part, Script};
 use crate::gateway::columnar::ipc::{decode_stream, malformed};
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 pub struct Service;
 
@@ -24,15 +25,15 @@ impl Database for Service {
     type QueryStream = BoxStream<'static, Result<QueryResponse, Status>>;
 
     async fn query(&self, request: Request<QueryRequest>) -> Result<Response<Self::QueryStream>, Status> {
-        query(request).await
+        Ok(query(request).await?)
     }
 
     async fn describe(&self, request: Request<DescribeRequest>) -> Result<Response<DescribeResponse>, Status> {
-        describe(request).await
+        Ok(describe(request).await?)
     }
 
     async fn ingest(&self, request: Request<IngestRequest>) -> Result<Response<IngestResponse>, Status> {
-        ingest(request).await
+        Ok(ingest(request).await?)
     }
 }
 
@@ -40,7 +41,9 @@ fn query(request: Request<QueryRequest>) -> Pending<BoxStream<'static, Result<Qu
     Box::pin(async move {
         let (caller, QueryRequest { sql, parameters, accepts_runs }) = open(request)?;
         let parts = caller.stream(Script { sql, parameters: decode_stream(parameters)? });
-        Ok(Response::new(parts.map(move |part| Ok(encode_part(part?, accepts_runs)?)).boxed()))
+        Ok(Response::new(
+            parts.map(move |part| part.and_then(|part| encode_part(part, accepts_runs)).map_err(status_of)).boxed(),
+        ))
     })
 }
 
@@ -73,7 +76,7 @@ async fn apply(call: &mut Call, request: IngestRequest) -> Result<IngestResponse
     if request.skip_bad_rows {
         let rejected = call.load_skipping(&table, &rows).await?.into_iter();
         response.rejected =
-            rejected.map(|(row, error)| RowError { row: row as u64, error: Some(error.into()) }).collect();
+            rejected.map(|(row, error)| RowError { row: row as u64, error: Some(report_of(error)) }).collect();
         response.rows_written -= response.rejected.len() as u64;
     } else {
         call.load(&table, &rows).await?;

@@ -6,6 +6,7 @@ use axum::body::Body;
 use futures::stream;
 use tonic::Status;
 
+use super::status::status_of;
 use crate::gateway::call::Caller;
 
 /// A flag for compression and a big-endian length precede each message.
@@ -16,8 +17,8 @@ const PREFIX_BYTES: usize = 5;
 pub fn limited(body: Body, caller: Arc<Caller>) -> Body {
     let start = (body.into_data_stream(), Framing::default(), caller);
     Body::from_stream(stream::try_unfold(start, |(mut body, mut framing, caller)| async move {
-        let Some(bytes) = caller.receive(&mut body).await? else { return Ok::<_, Status>(None) };
-        caller.reserve(framing.advance(&bytes)).await?;
+        let Some(bytes) = caller.receive(&mut body).await.map_err(status_of)? else { return Ok::<_, Status>(None) };
+        caller.reserve(framing.advance(&bytes)).await.map_err(status_of)?;
         Ok(Some((bytes, (body, framing, caller))))
     }))
 }

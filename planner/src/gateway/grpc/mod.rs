@@ -18,11 +18,13 @@ use meridian_client::v1::database_server::DatabaseServer;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
+use self::status::CallError;
+pub(super) use self::status::status_of;
 use super::call::Caller;
 
 /// A response to come. Methods of the services only await one: inside `async_trait`, rustc needs seconds for each
 /// proof that a session is `Send`.
-type Pending<T> = BoxFuture<'static, Result<Response<T>, Status>>;
+type Pending<T> = BoxFuture<'static, Result<Response<T>, CallError>>;
 
 pub fn routes() -> Router {
     let database = DatabaseServer::new(database::Service).max_decoding_message_size(MESSAGE_BYTES_MAX);

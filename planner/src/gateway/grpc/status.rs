@@ -14,25 +14,42 @@ use crate::error::SqlError;
 /// Length of each text of an error. Escaped, they stay below the 8 KiB of trailers that gRPC clients accept.
 const TEXT_BYTES_MAX: usize = 900;
 
-impl From<SqlError> for ErrorReport {
+/// The error of a call, so that `?` takes both SQL errors and tonic's.
+pub struct CallError(Status);
+
+impl From<SqlError> for CallError {
     fn from(error: SqlError) -> Self {
-        let cut = |text: String| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
-        Self {
-            sqlstate: error.sqlstate,
-            message: cut(error.message),
-            detail: error.detail.map(cut),
-            hint: error.hint.map(cut),
-        }
+        Self(status_of(error))
     }
 }
 
-impl From<SqlError> for Status {
-    fn from(error: SqlError) -> Self {
-        let report = ErrorReport::from(error);
-        let mut status = Self::new(code(&report.sqlstate), format!("{} ({})", report.message, report.sqlstate));
-        status.metadata_mut().insert_bin(ERROR_TRAILER, MetadataValue::from_bytes(&report.encode_to_vec()));
-        status
+impl From<Status> for CallError {
+    fn from(status: Status) -> Self {
+        Self(status)
     }
+}
+
+impl From<CallError> for Status {
+    fn from(error: CallError) -> Self {
+        error.0
+    }
+}
+
+pub fn report_of(error: SqlError) -> ErrorReport {
+    let cut = |text: String| text[..text.floor_char_boundary(TEXT_BYTES_MAX)].to_owned();
+    ErrorReport {
+        sqlstate: error.sqlstate,
+        message: cut(error.message),
+        detail: error.detail.map(cut),
+        hint: error.hint.map(cut),
+    }
+}
+
+pub fn status_of(error: SqlError) -> Status {
+    let report = report_of(error);
+    let mut status = Status::new(code(&report.sqlstate), format!("{} ({})", report.message, report.sqlstate));
+    status.metadata_mut().insert_bin(ERROR_TRAILER, MetadataValue::from_bytes(&report.encode_to_vec()));
+    status
 }
 
 /// The error of a request's stream: the refusal of a message by its size, or a broken connection.

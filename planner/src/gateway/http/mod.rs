@@ -46,19 +46,21 @@ pub fn routes() -> Router {
         .route("/api/v1/write", post(write_samples))
 }
 
-async fn write_lines(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, SqlError> {
+async fn write_lines(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, Response> {
     let precision = parameter(request.uri(), "precision");
-    write(caller, request, "line", move |body| line_protocol::decode(&body, precision.as_deref(), clock_us())).await
+    write(caller, request, "line", move |body| line_protocol::decode(&body, precision.as_deref(), clock_us()))
+        .await
+        .map_err(response_of)
 }
 
-async fn write_samples(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, SqlError> {
+async fn write_samples(Extension(caller): Extension<Arc<Caller>>, request: Request) -> Result<StatusCode, Response> {
     // Version 2.0 uses other field numbers, and would be read as a request without samples.
     let content_type = request.headers().get(CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
     if content_type.contains("proto=") && !content_type.contains("proto=prometheus.WriteRequest") {
-        return Err(SqlError::unsupported("only version 1.0 of remote write is supported"));
+        return Err(response_of(SqlError::unsupported("only version 1.0 of remote write is supported")));
     }
     let table = parameter(request.uri(), "table").unwrap_or_else(|| SAMPLES_TABLE.to_owned());
-    write(caller, request, "series", |body| remote_write::decode(body.into(), table)).await
+    write(caller, request, "series", |body| remote_write::decode(body.into(), table)).await.map_err(response_of)
 }
 
 /// `unit` is the protocol's word for the origin of a point.
@@ -120,22 +122,19 @@ fn invalid_body(error: impl std::fmt::Display) -> SqlError {
     SqlError::new(INVALID_BINARY_REPRESENTATION, format!("invalid body: {error}"))
 }
 
-impl IntoResponse for SqlError {
-    fn into_response(self) -> Response {
-        let (status, code) = match (self.sqlstate.as_str(), self.sqlstate.get(..2).unwrap_or_default()) {
-            (_, "28") => (StatusCode::UNAUTHORIZED, "unauthorized"),
-            (INSUFFICIENT_PRIVILEGE, _) => (StatusCode::FORBIDDEN, "forbidden"),
-            (INVALID_SCHEMA_NAME, _) => (StatusCode::NOT_FOUND, "not found"),
-            (PROGRAM_LIMIT_EXCEEDED, _) => (StatusCode::PAYLOAD_TOO_LARGE, "request too large"),
-            (_, "0A") => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported media type"),
-            (_, "08" | "40" | "53" | "55" | "57" | "72") => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
-            (_, "58" | "XX") => (StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
-            _ => (StatusCode::BAD_REQUEST, "invalid"),
-        };
-        // Clients of InfluxDB 1 read `error`, those of InfluxDB 2 `code` and `message`.
-        let body = json!({ "code": code, "message": self.message, "error": self.message, "sqlstate": self.sqlstate });
-        let challenge =
-            (status == StatusCode::UNAUTHORIZED).then_some([(WWW_AUTHENTICATE, "Basic realm=\"meridian\"")]);
-        (status, challenge, [(CONTENT_TYPE, "application/json")], format!("{body}\n")).into_response()
-    }
+pub fn response_of(error: SqlError) -> Response {
+    let (status, code) = match (error.sqlstate.as_str(), error.sqlstate.get(..2).unwrap_or_default()) {
+        (_, "28") => (StatusCode::UNAUTHORIZED, "unauthorized"),
+        (INSUFFICIENT_PRIVILEGE, _) => (StatusCode::FORBIDDEN, "forbidden"),
+        (INVALID_SCHEMA_NAME, _) => (StatusCode::NOT_FOUND, "not found"),
+        (PROGRAM_LIMIT_EXCEEDED, _) => (StatusCode::PAYLOAD_TOO_LARGE, "request too large"),
+        (_, "0A") => (StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported media type"),
+        (_, "08" | "40" | "53" | "55" | "57" | "72") => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+        (_, "58" | "XX") => (StatusCode::INTERNAL_SERVER_ERROR, "internal error"),
+        _ => (StatusCode::BAD_REQUEST, "invalid"),
+    };
+    // Clients of InfluxDB 1 read `error`, those of InfluxDB 2 `code` and `message`.
+    let body = json!({ "code": code, "message": error.message, "error": error.message, "sqlstate": error.sqlstate });
+    let challenge = (status == StatusCode::UNAUTHORIZED).then_some([(WWW_AUTHENTICATE, "Basic realm=\"meridian\"")]);
+    (status, challenge, [(CONTENT_TYPE, "application/json")], format!("{body}\n")).into_response()
 }

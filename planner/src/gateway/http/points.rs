@@ -11,7 +11,7 @@ use crate::exec::catalog::PUBLIC;
 use crate::gateway::call::Call;
 use crate::gateway::call::load::{column_definition, column_definitions, qualified};
 use crate::gateway::call::statements::{Output, Script};
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 /// The time column of all points.
 pub const TIME: &str = "time";

@@ -35,6 +35,7 @@ use crate::error::SqlError;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::session::{Prepared, Session, TransactionStatus};
 use crate::sql::Statement;
+use crate::sql::parameters::catalog_parameters;
 
 impl Connection<'_> {
     pub(super) async fn parse(&mut self, name: String, sql: &str, oids: Vec<u32>, held: Held) -> Result<(), Failure> {
@@ -340,7 +341,7 @@ const UNKNOWN_OID: u32 = 705;
 /// Adds types that follow from casts in the statement to the declared ones.
 fn with_catalog_types(mut oids: Vec<u32>, prepared: Option<&Prepared>, sql: &str, session: &Session) -> Vec<u32> {
     let Some(Prepared { statement: Statement::Query(query), parameters, .. }) = prepared else { return oids };
-    let mut found = query.catalog_parameters();
+    let mut found = catalog_parameters(query);
     // The search plans the query again, so it is left out where no catalog is named.
     if parameters.contains(&SqlType::Int8) && sql.contains("pg_") {
         let mut compared = session.oid_parameters(query).unwrap_or_default();

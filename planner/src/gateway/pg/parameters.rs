@@ -5,7 +5,7 @@
 
 use bytes::Bytes;
 use datafusion::common::ScalarValue;
-use meridian_pgtypes::{Format, ValueError, from_binary, from_text};
+use meridian_pgtypes::{Format, from_binary, from_text};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, INTERNAL_ERROR};
 
@@ -135,16 +135,6 @@ fn as_integers(array: &[u8]) -> Vec<u8> {
 
 fn internal(error: &datafusion::error::DataFusionError) -> SqlError {
     SqlError::new(INTERNAL_ERROR, format!("internal error: {error}"))
-}
-
-impl From<ValueError> for SqlError {
-    fn from(error: ValueError) -> Self {
-        let mut refused = Self::new(error.sqlstate, error.message);
-        refused.detail = error.detail;
-        refused.hint = error.hint;
-        refused.context = error.context;
-        refused
-    }
 }
 
 #[cfg(test)]

@@ -26,7 +26,6 @@ use tokio::sync::{Mutex, Notify, Semaphore, mpsc};
 use tokio::task::JoinSet;
 use tokio::time::timeout;
 use tokio_rustls::TlsAcceptor;
-use tonic::Status;
 use tower::ServiceExt;
 use tracing::debug;
 
@@ -130,10 +129,10 @@ impl Port {
             head.headers.get(CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"));
         let caller = match self.admit(&peer, &head).await.inspect_err(|_| self.door.counters.errors.add(1)) {
             Ok(caller) => caller,
-            Err(error) if is_grpc => return Status::from(error).into_http(),
+            Err(error) if is_grpc => return grpc::status_of(error).into_http(),
             Err(error) => {
                 http::discard(body).await;
-                return error.into_response();
+                return http::response_of(error);
             }
         };
         head.extensions.insert(Arc::clone(&caller));

@@ -21,8 +21,9 @@ use crate::exec::code::lookup::definition_of;
 use crate::session::Session;
 use crate::sql::code::routine::{Parameter, Routine, RoutineName};
 use crate::sql::code::statement::{Definition, RoutineChange};
+use crate::sql::name::Name;
 use crate::sql::parse::parse;
-use crate::sql::statement::{Name, Statement};
+use crate::sql::statement::Statement;
 
 impl Session {
     pub(super) async fn define(&mut self, tag: &str, change: &Definition) -> Result<(), SqlError> {

@@ -11,6 +11,7 @@ use meridian_proto::role::Privileges;
 use meridian_proto::sqlstate::{DATATYPE_MISMATCH, DUPLICATE_OBJECT, INVALID_OBJECT_DEFINITION, UNDEFINED_OBJECT};
 use meridian_proto::table_lock::LockMode;
 
+use super::dependents::qualify_calls;
 use super::frame::{Frame, Variable};
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
@@ -21,7 +22,7 @@ use crate::sql::code::program::Sql;
 use crate::sql::code::routine::RoutineName;
 use crate::sql::code::statement::TriggerChange;
 use crate::sql::code::trigger::CreateTrigger;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::syntax::parse_query_text;
 
 impl Session {
@@ -48,7 +49,7 @@ impl Session {
         }
         let mut trigger = Trigger { table: table.id, function: callee.oid, ..create.trigger.clone() };
         trigger.columns.iter().try_for_each(|name| named_column(&table, name).map(drop))?;
-        trigger.condition.iter_mut().for_each(|text| catalog.qualify_calls(text, &self.planning(catalog)));
+        trigger.condition.iter_mut().for_each(|text| qualify_calls(catalog, text, &self.planning(catalog)));
         self.check_condition(&trigger, &table, catalog).await?;
         self.lock_definition(&table, LockMode::ShareRowExclusive, catalog, &self.code.cancel()).await?;
         match find(catalog, &table, &trigger.name) {

@@ -14,23 +14,12 @@ use crate::exec::code::lookup::definition_of;
 use crate::session::Session;
 use crate::sql::code::calls::calls_in;
 use crate::sql::code::qualified;
+use crate::sql::name::Name;
 use crate::sql::plan::Planning;
-use crate::sql::statement::Name;
-
-impl StatementCatalog {
-    /// Adds the schema to the users' functions that a text calls, so that it means the same under any search path.
-    pub(in crate::session) fn qualify_calls(&self, text: &mut String, planning: &Planning) {
-        for (range, name) in calls_in(text).into_iter().rev().filter(|(_, name)| name.schema.is_none()) {
-            if let Some(found) = self.routines(&name).first().filter(|_| !planning.is_built_in(&name.name)) {
-                text.replace_range(range, &qualified(&found.namespace, &name.name));
-            }
-        }
-    }
-}
 
 impl Session {
     pub(in crate::session) fn qualify_expressions(&self, table: &mut Table, catalog: &StatementCatalog) {
-        expressions_of(table).for_each(|text| catalog.qualify_calls(text, &self.planning(catalog)));
+        expressions_of(table).for_each(|text| qualify_calls(catalog, text, &self.planning(catalog)));
     }
 
     /// Drops what calls a routine, or refuses. Texts do not tell overloads apart, so they depend on the last one.
@@ -118,4 +107,13 @@ fn expressions_of(table: &mut Table) -> impl Iterator<Item = &mut String> {
         GeneratedKind::Identity { .. } => None,
     });
     defaults.chain(checks).chain(generated)
+}
+
+/// Adds the schema to the users' functions that a text calls, so that it means the same under any search path.
+pub(in crate::session) fn qualify_calls(catalog: &StatementCatalog, text: &mut String, planning: &Planning) {
+    for (range, name) in calls_in(text).into_iter().rev().filter(|(_, name)| name.schema.is_none()) {
+        if let Some(found) = catalog.routines(&name).first().filter(|_| !planning.is_built_in(&name.name)) {
+            text.replace_range(range, &qualified(&found.namespace, &name.name));
+        }
+    }
 }

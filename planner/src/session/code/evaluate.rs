@@ -32,8 +32,9 @@ use crate::sql::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use crate::sql::code::literal;
 use crate::sql::code::program::{OnConflict, Source, Sql};
 use crate::sql::code::template::{Placeholder, Scope, Usage, placeholders_of};
+use crate::sql::name::Name;
 use crate::sql::plan::Relations;
-use crate::sql::statement::{Name, Statement};
+use crate::sql::statement::Statement;
 use crate::sql::syntax::parse_query_text;
 use crate::supervision::interruptible;
 

@@ -28,10 +28,8 @@ use crate::exec::code::function::{Calls, Host, Results};
 use crate::outcome::RowStream;
 use crate::session::Session;
 use crate::session::transaction::{OpenTransaction, StatementSnapshot};
-use crate::sql::code::calls::calls_any;
 use crate::sql::environment::Environment;
 use crate::sql::errors::canceled;
-use crate::sql::insert_values::{Cell, Values};
 use crate::stream::start;
 use crate::supervision::Limits;
 
@@ -219,18 +217,4 @@ pub(super) async fn collect(mut rows: RowStream, memory: &MemoryReservation) -> 
         batches.push(batch);
     }
     Ok(batches)
-}
-
-impl StatementCatalog {
-    /// Whether an INSERT of these values runs code. Such a statement cannot share a snapshot or a batch with others.
-    pub(in crate::session) fn runs_code(&self, table: TableId, values: &Values) -> bool {
-        self.has_triggers(table) || self.calls_code(values)
-    }
-
-    pub(in crate::session) fn calls_code(&self, values: &Values) -> bool {
-        let mut cells = (0..values.rows).flat_map(|row| (0..values.width).map(move |column| values.cell(row, column)));
-        cells.any(
-            |cell| matches!(cell, Cell::Expression(expr) if calls_any(expr.as_ref(), &|name| self.has_routine(name))),
-        )
-    }
 }

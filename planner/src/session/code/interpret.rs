@@ -25,7 +25,8 @@ use crate::sql::code::program::{
 };
 use crate::sql::code::statement::CodeStatement;
 use crate::sql::code::template::Reference;
-use crate::sql::statement::{Name, Statement};
+use crate::sql::name::Name;
+use crate::sql::statement::Statement;
 use crate::stream::check;
 
 /// Highest subscript of an assignment. The elements before it are allocated.

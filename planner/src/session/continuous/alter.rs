@@ -17,7 +17,10 @@ use crate::session::ddl::no_column;
 use crate::sql::bucketed::BucketedQuery;
 use crate::sql::constraints::SpecKind;
 use crate::sql::continuous::AggregateChange;
-use crate::sql::statement::{CompressionOptions, Name, ObjectChange, AlterCompression};
+use crate::sql::name::Name;
+use crate::sql::statement::CompressionOptions;
+use crate::sql::statement::ObjectChange;
+use crate::sql::statement::AlterCompression;
 use crate::sql::syntax::parse_query_text;
 use crate::sql::table_change::TableAction;
 
@@ -115,20 +118,6 @@ impl Session {
     }
 }
 
-impl StatementCatalog {
-    /// A refresh relies on the columns of a materialization, and checks no constraints.
-    pub(in crate::session) fn check_materialization_kept(
-        &self,
-        table: &Table,
-        actions: &[TableAction],
-    ) -> Result<(), SqlError> {
-        if self.aggregate_in(table.id).is_none() || actions.iter().all(is_plain_index) {
-            return Ok(());
-        }
-        Err(SqlError::unsupported("operation not supported on materialization tables"))
-    }
-}
-
 fn is_plain_index(action: &TableAction) -> bool {
     matches!(action, TableAction::AddIndex { spec, .. } if matches!(spec.kind, SpecKind::Index(_)))
 }
@@ -147,4 +136,16 @@ fn by_groups(options: CompressionOptions, aggregate: &Aggregate) -> Result<Compr
         order_by: Some(quote_identifier(&bucket.name)),
         ..options
     })
+}
+
+/// A refresh relies on the columns of a materialization, and checks no constraints.
+pub(in crate::session) fn check_materialization_kept(
+    catalog: &StatementCatalog,
+    table: &Table,
+    actions: &[TableAction],
+) -> Result<(), SqlError> {
+    if catalog.aggregate_in(table.id).is_none() || actions.iter().all(is_plain_index) {
+        return Ok(());
+    }
+    Err(SqlError::unsupported("operation not supported on materialization tables"))
 }

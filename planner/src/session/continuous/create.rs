@@ -23,13 +23,17 @@ use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::exec::continuous::{literal, time_column};
 use crate::schedule::length_us;
 use crate::session::Session;
+use crate::session::code::qualify_calls;
 use crate::session::create_table::{columns_of_plan, defined};
 use crate::session::workspace::path;
 use crate::sql::bucketed::{BucketedQuery, Joined, invalid, not_immutable};
 use crate::sql::continuous::{NewAggregate, Refresh};
 use crate::sql::fixed_times::fix_times;
+use crate::sql::name::Name;
 use crate::sql::plan::Planning;
-use crate::sql::statement::{ChunkInterval, CreateTable, HypertableCall, Name};
+use crate::sql::statement::ChunkInterval;
+use crate::sql::statement::CreateTable;
+use crate::sql::statement::HypertableCall;
 use crate::sql::syntax::{parse_expression, parse_query_text};
 use crate::sql::views::map_relations;
 
@@ -130,7 +134,7 @@ impl Design {
             let namespace = catalog.namespace_of(read).filter(|namespace| *namespace != PUBLIC)?;
             Some(format!("{}.{}", quote_identifier(namespace), quote_identifier(&read.name)))
         })?;
-        catalog.qualify_calls(&mut query, planning);
+        qualify_calls(catalog, &mut query, planning);
         Ok(Self { query, columns, shown_count, bucket, bucketing, space, source })
     }
 

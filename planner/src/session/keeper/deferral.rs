@@ -14,7 +14,7 @@ use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
 use crate::session::Session;
 use crate::session::ddl::done;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 #[derive(Default)]
 pub(in crate::session) struct Deferral {

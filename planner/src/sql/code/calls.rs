@@ -16,10 +16,11 @@ use meridian_proto::SqlType;
 use super::reading::{ahead, name};
 use crate::error::SqlError;
 use crate::sql::change::{parameter_number, select};
-use crate::sql::ddl::{identifier, object_name};
 use crate::sql::hypertable::{argument_expr, argument_name};
+use crate::sql::name::Name;
+use crate::sql::name::identifier;
+use crate::sql::name::object_name;
 use crate::sql::names::{HIDDEN, name_select};
-use crate::sql::statement::Name;
 use crate::sql::tokens::{Cursor, offset_of, tokenize};
 use crate::sql::walk::{Walk, WalkMut, visit_expressions};
 

@@ -6,7 +6,7 @@ use datafusion::sql::sqlparser::ast::{self, ObjectName, Visitor};
 
 use super::calls::calls_any;
 use super::program::{Block, Declaration, Iteration, Line, Source, Sql, Step};
-use crate::sql::ddl::object_name;
+use crate::sql::name::object_name;
 use crate::sql::syntax::parse_sql;
 use crate::sql::tokens::tokenize;
 use crate::sql::walk::Walk;

@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::tokenizer::{Token, TokenWithSpan};
 use meridian_hyperfunctions::quote_identifier;
 
 use crate::error::SqlError;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::tokens::{Cursor, slice};
 
 /// Reads tokens up to one of `ends`, which are keywords or symbols. Those within brackets or CASE do not count.

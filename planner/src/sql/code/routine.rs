@@ -6,7 +6,7 @@ use meridian_proto::sqlstate::{INVALID_FUNCTION_DEFINITION, INVALID_NAME};
 
 use super::reading::{ahead, enclosed, list, literal, name, qualified, string, text_until};
 use crate::error::SqlError;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::tokens::{Cursor, tokenize};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -12,7 +12,7 @@ use super::routine::{Routine, RoutineName, language};
 use super::trigger::CreateTrigger;
 use crate::error::SqlError;
 use crate::sql::calls::Callable;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::tokens::Cursor;
 
 #[derive(Debug)]

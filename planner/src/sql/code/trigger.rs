@@ -6,7 +6,7 @@ use meridian_proto::object::{Trigger, TriggerEvent};
 use super::reading::{enclosed, list, name, text_of};
 use super::routine::constant;
 use crate::error::SqlError;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::sql::tokens::Cursor;
 
 #[derive(Clone, Debug)]

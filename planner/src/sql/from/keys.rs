@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::scope::{Column, Scope, Visible};
 use crate::error::SqlError;
 use crate::sql::change::all_of;
-use crate::sql::ddl::identifier;
+use crate::sql::name::identifier;
 
 macro_rules! constraint_of {
     ($join:expr) => {

@@ -10,7 +10,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::scope::{Column, Columns, Scope, Visible, find};
 use super::{Settler, quoted};
 use crate::error::SqlError;
-use crate::sql::ddl::identifier;
+use crate::sql::name::identifier;
 use crate::sql::names::{column_name, name_select, shown};
 
 /// The columns of a select list.

@@ -9,7 +9,7 @@ use datafusion::sql::sqlparser::ast::{
 use super::scope::find;
 use super::{Settler, rows};
 use crate::error::SqlError;
-use crate::sql::ddl::identifier;
+use crate::sql::name::identifier;
 use crate::sql::walk::WalkMut;
 
 impl Settler<'_> {

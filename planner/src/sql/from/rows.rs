@@ -3,9 +3,9 @@
 
 use datafusion::sql::sqlparser::ast::{Expr, FunctionArg, FunctionArgExpr, FunctionArguments};
 
-use super::super::ddl::identifier;
 use super::super::syntax::parse_expression;
 use super::scope::{Relation, Scope};
+use crate::sql::name::identifier;
 
 /// The relation whose rows an expression counts; `None` if it does not count rows.
 pub(super) fn counted_row(expr: &Expr) -> Option<String> {

@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::ast::{Expr, Ident, TableAlias};
 
 use super::quoted;
 use crate::error::SqlError;
-use crate::sql::ddl::identifier;
+use crate::sql::name::identifier;
 use crate::sql::rewrite::call;
 
 /// The columns of a table, or of the result of a query.

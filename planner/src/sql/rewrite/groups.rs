@@ -4,7 +4,7 @@ use datafusion::sql::sqlparser::ast::{self, Expr, GroupByExpr, Select, SelectIte
 
 use super::call;
 use super::literals::value;
-use crate::sql::ddl::identifier;
+use crate::sql::name::identifier;
 
 pub(super) fn prepare(select: &mut Select) {
     group_for_having(select);

@@ -10,8 +10,8 @@ use super::{call, hidden};
 use crate::error::SqlError;
 use crate::sql::calls::{Callable, function_name};
 use crate::sql::change::{has_query, select};
-use crate::sql::ddl::identifier;
 use crate::sql::hypertable::argument_expr;
+use crate::sql::name::identifier;
 use crate::sql::set_function::alter_job_columns;
 use crate::sql::syntax::parse_expression;
 

@@ -9,10 +9,10 @@ use datafusion::sql::sqlparser::ast::{
     TableFactor, TableWithJoins, Visitor,
 };
 
-use super::super::ddl::identifier;
 use super::super::names::{HIDDEN, column_name};
 use super::super::syntax::parse_query_text;
 use crate::error::SqlError;
+use crate::sql::name::identifier;
 use crate::sql::walk::Walk;
 
 /// Renames output columns of a statement's outermost query. Clients see the original names, since hidden suffixes are

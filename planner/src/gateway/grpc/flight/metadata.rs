@@ -22,7 +22,7 @@ use crate::gateway::call::Call;
 use crate::gateway::call::load::qualified;
 use crate::gateway::columnar::export;
 use crate::gateway::pg::DATABASE;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 
 const TABLE: &str = "TABLE";
 const VIEW: &str = "VIEW";
@@ -34,23 +34,27 @@ pub async fn answer(call: &mut Call, command: Command) -> Result<RecordBatch, Sq
         Command::CommandGetCatalogs(command) => {
             let mut rows = command.into_builder();
             rows.append(DATABASE);
-            rows.build()?
+            rows.build().map_err(internal)?
         }
         Command::CommandGetDbSchemas(command) => {
             let mut rows = command.into_builder();
             let created = view.objects().filter(|object| matches!(object.kind, ObjectKind::Schema));
             created.map(|schema| schema.name.as_str()).chain([PUBLIC]).for_each(|name| rows.append(DATABASE, name));
-            rows.build()?
+            rows.build().map_err(internal)?
         }
         Command::CommandGetTableTypes(command) => {
             let mut rows = command.into_builder();
             rows.append(TABLE);
             rows.append(VIEW);
-            rows.build()?
+            rows.build().map_err(internal)?
         }
         Command::CommandGetTables(command) => tables(call, &view, command).await?,
-        Command::CommandGetSqlInfo(command) => command.into_builder(&capabilities()?).build()?,
-        Command::CommandGetXdbcTypeInfo(command) => command.into_builder(&types()?).build()?,
+        Command::CommandGetSqlInfo(command) => {
+            command.into_builder(&capabilities().map_err(internal)?).build().map_err(internal)?
+        }
+        Command::CommandGetXdbcTypeInfo(command) => {
+            command.into_builder(&types().map_err(internal)?).build().map_err(internal)?
+        }
         Command::CommandGetPrimaryKeys(of) => keys::primary(&view, &Wanted(of.catalog, of.db_schema, of.table))?,
         Command::CommandGetExportedKeys(of) => {
             keys::foreign(&view, Some(Wanted(of.catalog, of.db_schema, of.table)), None)?
@@ -71,7 +75,7 @@ async fn tables(call: &mut Call, view: &CatalogView, command: CommandGetTables) 
     for table in view.tables() {
         let field = |column: &Column| export::field(&column.name, &column.sql_type).with_nullable(!column.not_null);
         let schema = Schema::new(table.schema.columns.iter().map(field).collect::<Vec<_>>());
-        rows.append(DATABASE, &table.namespace, &table.name, TABLE, &schema)?;
+        rows.append(DATABASE, &table.namespace, &table.name, TABLE, &schema).map_err(internal)?;
     }
     let views: Vec<_> = view.objects().filter(|object| matches!(object.kind, ObjectKind::View(_))).collect();
     for object in views {
@@ -83,9 +87,9 @@ async fn tables(call: &mut Call, view: &CatalogView, command: CommandGetTables) 
         {
             schema = columns;
         }
-        rows.append(DATABASE, &object.namespace, &object.name, VIEW, &schema)?;
+        rows.append(DATABASE, &object.namespace, &object.name, VIEW, &schema).map_err(internal)?;
     }
-    Ok(rows.build()?)
+    rows.build().map_err(internal)
 }
 
 fn capabilities() -> Result<SqlInfoData, FlightError> {
@@ -139,8 +143,6 @@ fn types() -> Result<XdbcTypeInfoData, FlightError> {
     types.build()
 }
 
-impl From<FlightError> for SqlError {
-    fn from(error: FlightError) -> Self {
-        Self::new(INTERNAL_ERROR, error.to_string())
-    }
+fn internal(error: FlightError) -> SqlError {
+    SqlError::new(INTERNAL_ERROR, error.to_string())
 }

@@ -31,7 +31,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use self::handle::{Handle, decode, encode};
 use self::queries::Queries;
-use super::{Pending, open};
+use super::{Pending, open, status_of};
 use crate::error::SqlError;
 use crate::gateway::call::Caller;
 use crate::gateway::call::statements::Part;
@@ -73,7 +73,7 @@ impl FlightService for Service {
     }
 
     async fn get_flight_info(&self, request: Request<FlightDescriptor>) -> Reply<FlightInfo> {
-        get_flight_info(request).await
+        Ok(get_flight_info(request).await?)
     }
 
     async fn poll_flight_info(&self, request: Request<FlightDescriptor>) -> Reply<PollInfo> {
@@ -81,19 +81,19 @@ impl FlightService for Service {
     }
 
     async fn get_schema(&self, request: Request<FlightDescriptor>) -> Reply<SchemaResult> {
-        get_schema(request).await
+        Ok(get_schema(request).await?)
     }
 
     async fn do_get(&self, request: Request<Ticket>) -> Reply<Self::DoGetStream> {
-        do_get(Arc::clone(&self.queries), request).await
+        Ok(do_get(Arc::clone(&self.queries), request).await?)
     }
 
     async fn do_put(&self, request: Request<Streaming<FlightData>>) -> Reply<Self::DoPutStream> {
-        do_put(request).await
+        Ok(do_put(request).await?)
     }
 
     async fn do_action(&self, request: Request<Action>) -> Reply<Self::DoActionStream> {
-        do_action(Arc::clone(&self.queries), request).await
+        Ok(do_action(Arc::clone(&self.queries), request).await?)
     }
 
     async fn list_actions(&self, _: Request<Empty>) -> Reply<Self::ListActionsStream> {
@@ -153,7 +153,7 @@ fn do_get(queries: Arc<Queries>, request: Request<Ticket>) -> Pending<Answers<Fl
             parts.try_filter_map(|part| async { Ok(if let Part::Rows(batch) = part { Some(batch) } else { None }) });
         // The batches are cut already, and the encoder would measure a slice by the buffers that it shares.
         let encoder = FlightDataEncoderBuilder::new().with_max_flight_data_size(usize::MAX);
-        let messages = encoder.build(batches.map_err(|error| FlightError::from(Status::from(error))));
+        let messages = encoder.build(batches.map_err(|error| FlightError::from(status_of(error))));
         Ok(Response::new(messages.map_err(Status::from).boxed()))
     })
 }

@@ -23,7 +23,7 @@ use crate::gateway::call::statements::{Output, Script};
 use crate::gateway::columnar::ipc::{Decoder, Joined, malformed};
 use crate::gateway::grpc::status::of_request;
 use crate::gateway::pg::DATABASE;
-use crate::sql::statement::Name;
+use crate::sql::name::Name;
 use crate::stream::cancellable;
 
 type Messages = BoxStream<'static, Result<FlightData, Status>>;
