@@ -1,6 +1,8 @@
 //! State of one connection: settings, prepared statements, the open transaction. Every door of the gateway executes its
 //! statements through a session, one at a time.
 
+mod statement_snapshot;
+mod open;
 mod transaction;
 mod query;
 mod ddl;
@@ -77,8 +79,6 @@ use self::code::Code;
 use self::copy::CopyState;
 use self::cursors::Cursors;
 use self::temporary::Temporary;
-use self::transaction::OpenTransaction;
-pub(crate) use self::transaction::meta_deadline;
 use crate::activity::{Kept, KeptKind, Link, Present};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
@@ -87,6 +87,8 @@ use crate::exec::catalog::NamedTables;
 use crate::outcome::{Notice, Notices, Outcome, OutputColumn};
 use crate::panics::caught;
 use crate::role_memory::limit_kib;
+use crate::session::open::OpenTransaction;
+pub(crate) use crate::session::statement_snapshot::meta_deadline;
 use crate::settings::{ROLE_MEMORY, Settings};
 use crate::sql::cut::Fingerprint;
 use crate::sql::functions::session::clock_us;
@@ -345,7 +347,7 @@ impl Session {
 
     #[must_use]
     pub fn format(&self) -> Format {
-        self.settings().format(self.transaction.as_ref().map(|open| open.started_us))
+        self.settings().format(self.transaction.as_ref().map(OpenTransaction::started_us))
     }
 
     /// The character encoding of the client's texts.
@@ -388,9 +390,13 @@ impl Session {
     /// Notes that the session waits for the client's next request. Outside of a transaction this releases everything
     /// that a transaction holds, such as its advisory locks.
     pub fn rest(&mut self) {
-        let open = self.transaction.as_ref().filter(|open| !open.implicit);
+        let open = self.transaction.as_ref().filter(|open| open.is_block());
         if let Some(present) = &self.present {
-            present.rest(open.map(|open| open.started_us), open.is_some_and(|open| open.failed), clock_us());
+            present.rest(
+                open.map(OpenTransaction::started_us),
+                open.is_some_and(OpenTransaction::has_failed),
+                clock_us(),
+            );
         }
         if open.is_none() {
             self.gateway.locks.end(self.pid, true);

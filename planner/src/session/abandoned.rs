@@ -5,6 +5,7 @@ use meridian_proto::Refusal;
 use meridian_proto::sqlstate::{ADMIN_SHUTDOWN, TRANSACTION_RESOLUTION_UNKNOWN};
 
 use super::Session;
+use super::open::Extent;
 use super::temporary::Temporary;
 use crate::error::SqlError;
 
@@ -13,7 +14,7 @@ impl Session {
     pub(crate) fn check_workspaces(&mut self) -> Result<(), SqlError> {
         let open = self.transaction.as_ref();
         let has_lost_transaction = open.and_then(|open| open.workspace.as_ref()).is_some_and(|own| own.is_taken());
-        let is_alone = open.is_some_and(|open| open.is_alone);
+        let is_alone = open.is_some_and(|open| open.extent == Extent::Statement);
         // The loss is remembered, since a rollback forgets the transaction's workspace.
         self.is_abandoned |=
             self.temporary.as_ref().is_some_and(Temporary::is_taken) || (has_lost_transaction && !is_alone);
@@ -29,7 +30,7 @@ impl Session {
 
     /// Like [`Self::check_workspaces`]. A transaction with DDL asks the cluster, since this node's view may lag.
     pub(super) async fn check_workspaces_at_commit(&mut self) -> Result<(), SqlError> {
-        if self.transaction.as_ref().is_some_and(|open| open.workspace.is_some() && !open.is_alone) {
+        if self.transaction.as_ref().is_some_and(|open| open.workspace.is_some() && open.extent != Extent::Statement) {
             Box::pin(self.describing_catalog(true)).await?;
         }
         self.check_workspaces()

@@ -58,8 +58,7 @@ impl Session {
         };
         let kind = TableKind::Hypertable(Hypertable { compression, ..hypertable.clone() });
         let altered = Arc::new(Table { kind, ..Table::clone(&table) });
-        open.overlay.altered.insert(altered.id, altered);
-        open.ddl.push(command);
+        open.alter_at_commit(command, altered);
         Ok(done("ALTER TABLE"))
     }
 }

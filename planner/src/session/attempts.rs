@@ -14,10 +14,11 @@ use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::transaction::OpenTransaction;
+use super::open::Extent;
 use crate::error::SqlError;
 use crate::exec::catalog::NamedTables;
 use crate::outcome::Outcome;
+use crate::session::open::OpenTransaction;
 use crate::sql::code::statement::CodeStatement;
 use crate::sql::roles::RoleStatement;
 use crate::sql::statement::Statement;
@@ -57,6 +58,8 @@ impl Session {
         }
     }
 
+    /// Names every statement, so that a new one does not compile without a policy.
+    #[deny(clippy::wildcard_enum_match_arm)]
     fn retry_policy(&self, statement: &Statement) -> RetryPolicy {
         match statement {
             Statement::Insert(_) if self.acts_on_commit() => RetryPolicy::InTransaction,
@@ -89,7 +92,36 @@ impl Session {
             Statement::ComputedCall(call) if call.is_repeated => RetryPolicy::InTransaction,
             Statement::Code(code) if matches!(**code, CodeStatement::Define { .. }) => RetryPolicy::InTransaction,
             Statement::CreateHypertable(call) if call.migrate_data => RetryPolicy::InTransaction,
-            _ => RetryPolicy::Once,
+            Statement::Begin { .. }
+            | Statement::Call(_)
+            | Statement::CloseCursor { .. }
+            | Statement::Code(_)
+            | Statement::Commit { .. }
+            | Statement::ComputedCall(_)
+            | Statement::CreateExtension { .. }
+            | Statement::CreateHypertable(_)
+            | Statement::Deallocate { .. }
+            | Statement::Declare(_)
+            | Statement::DiscardAll
+            | Statement::Execute { .. }
+            | Statement::Explain { .. }
+            | Statement::Fetch { .. }
+            | Statement::ImportSnapshot { .. }
+            | Statement::Nothing { .. }
+            | Statement::Prepare { .. }
+            | Statement::Refused(_)
+            | Statement::Release { .. }
+            | Statement::Reset { .. }
+            | Statement::Role(_)
+            | Statement::Rollback { .. }
+            | Statement::RollbackTo { .. }
+            | Statement::Savepoint { .. }
+            | Statement::Set { .. }
+            | Statement::SetConstraints { .. }
+            | Statement::SetTransaction { .. }
+            | Statement::Show { .. }
+            | Statement::ShowAll
+            | Statement::Vacuum { .. } => RetryPolicy::Once,
         }
     }
 
@@ -101,7 +133,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         // A statement at a snapshot that others have chosen would meet the same conflict again.
-        if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned.is_some()) {
+        if self.keeps_snapshot() || self.transaction.as_ref().is_some_and(|open| open.pinned().is_some()) {
             return Box::pin(self.attempt(statement, parameters, cancel)).await;
         }
         let mut attempts = 0;
@@ -131,8 +163,7 @@ impl Session {
         parameters: &[ScalarValue],
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
-        self.open(true);
-        self.open_mut()?.is_alone = true;
+        self.open(Extent::Statement);
         let result = self.attempt(statement, parameters, cancel).await;
         self.end_implicit(result.is_ok()).await?;
         result
@@ -147,7 +178,7 @@ impl Session {
         let (gateway, wait, started) = (Arc::clone(&self.gateway), self.lock_wait(), Instant::now());
         let mut view = gateway.cluster.catalog.current();
         while let Some(table) = self.claimed_by_other(&view) {
-            if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes.as_mut()) {
+            if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
                 if view.chunks_of(table).any(|chunk| writes.has_used(chunk.id))
                     && view.claimant(table).is_some_and(|of| of.stages.is_none())
                 {

@@ -41,7 +41,6 @@ use super::returning::Written;
 use super::rows::{RowMaker, assign, check_updatable, read_by};
 use super::sink::commit_own;
 use super::statement::{Described, learn_all};
-use super::transaction::StatementSnapshot;
 use super::write::{learn, literals};
 use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, has_hidden};
@@ -49,6 +48,7 @@ use crate::exec::explain::{ChangePlan, Measured};
 use crate::exec::heavy::stoppable;
 use crate::exec::look_up::rows_like;
 use crate::outcome::{Outcome, RowStream};
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::change::{Change, STORED, is_default, parameter_number, value_name};
 use crate::sql::constraints::is_computed_from;
 use crate::sql::plan::{Planning, bind};
@@ -271,8 +271,8 @@ impl Session {
             replaced: self
                 .transaction
                 .as_ref()
-                .filter(|open| open.pinned.is_some())
-                .and_then(|open| open.replaced.clone()),
+                .filter(|open| open.pinned().is_some())
+                .and_then(|open| open.replaced().cloned()),
             has_repeated: false,
             is_done: false,
             memory,

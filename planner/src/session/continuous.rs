@@ -71,7 +71,7 @@ impl Session {
     }
 
     fn check_outside_block(&self, what: &str) -> Result<(), SqlError> {
-        if self.transaction.as_ref().is_some_and(|open| !open.implicit) {
+        if self.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, format!("{what} cannot run inside a transaction block")));
         }
         Ok(())

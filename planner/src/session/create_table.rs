@@ -146,7 +146,7 @@ impl Session {
             }
         }
         let access = Self::ownership(catalog, &relation_name(&table.namespace, &table.name), ObjectClass::Relation);
-        self.open_mut()?.overlay.created.push(stored.id);
+        self.open_mut()?.overlay_mut().created.push(stored.id);
         self.keep_table(table)?;
         access.into_iter().try_for_each(|command| self.keep(command))?;
         Ok(stored.id)

@@ -14,10 +14,10 @@ use super::Session;
 use super::keeper::Watch;
 use super::query::PlannedQuery;
 use super::rows::RowMaker;
-use super::transaction::meta_deadline;
 use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, without_hidden};
 use crate::outcome::Outcome;
+use crate::session::statement_snapshot::meta_deadline;
 use crate::sql::syntax::parse_query_text;
 use crate::stream::check;
 

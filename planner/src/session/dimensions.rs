@@ -18,10 +18,10 @@ use super::columns::call_columns;
 use super::columns::schema_of;
 use super::ddl::named_column;
 use super::hypertable::{Seals, check_range_type, interval_of};
-use super::transaction::StatementSnapshot;
 use super::workspace::path;
 use crate::error::SqlError;
 use crate::outcome::{Outcome, record_field};
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::statement::{Partitioning, SpaceCall};
 use crate::stream::ready;
 
@@ -80,8 +80,8 @@ impl Session {
             Division::Interval(_) => None,
         };
         let change = DimensionChange::Space(dimensions.iter().filter_map(hashed).collect());
-        if !self.open_mut()?.overlay.created.contains(&table.id) {
-            self.open_mut()?.overlay.repartitioned.push(table.id);
+        if !self.open_mut()?.overlay().created.contains(&table.id) {
+            self.open_mut()?.overlay_mut().repartitioned.push(table.id);
             return self.keep(command(table, change, vec![]));
         }
         let sealed = |stored: &Table, sealed| command(stored, change.clone(), sealed);
@@ -102,7 +102,7 @@ impl Session {
 
     /// Keeps declarations for the commit, and shows them to the transaction.
     fn declare_dimensions(&mut self, table: &Arc<Table>, dimensions: Vec<Dimension>) -> Result<(), SqlError> {
-        let shown = self.open_mut()?.overlay.altered.entry(table.id).or_insert_with(|| Arc::clone(table));
+        let shown = self.open_mut()?.overlay_mut().altered.entry(table.id).or_insert_with(|| Arc::clone(table));
         if let TableKind::Hypertable(hypertable) = &mut Arc::make_mut(shown).kind {
             hypertable.declare(&dimensions);
         }

@@ -10,9 +10,9 @@ use meridian_proto::{ChunkId, TableId};
 use tokio_util::sync::CancellationToken;
 
 use super::Session;
-use super::transaction::OpenTransaction;
 use crate::error::SqlError;
 use crate::exec::catalog::DroppedChunk;
+use crate::session::open::OpenTransaction;
 use crate::sql::statement::Statement;
 use crate::stream::cancellable;
 

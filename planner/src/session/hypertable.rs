@@ -23,10 +23,10 @@ use super::Session;
 use super::columns::schema_of;
 use super::columns::{call_columns, computed_columns};
 use super::constraints::{foreign_to_hypertable, ids, referring};
-use super::transaction::meta_deadline;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::{Outcome, record_field};
+use crate::session::statement_snapshot::meta_deadline;
 use crate::sql::statement::{ChunkInterval, ComputedCall, HypertableCall};
 use crate::sql::syntax::parse_query_text;
 use crate::stream::{check, ready};
@@ -117,11 +117,11 @@ impl Session {
             let indexes = self.default_indexes(call, &table, &catalog).await?;
             partitioned.constraints.extend_from_slice(&indexes);
             self.keep(Command::CreateHypertable(CreateHypertable { indexes, ..command }))?;
-            self.open_mut()?.overlay.altered.insert(table.id, Arc::new(partitioned));
+            self.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(partitioned));
             // The catalog numbers hypertables in order. So the id can be predicted before the commit.
             let highest =
                 snapshot.view.tables().filter_map(|table| table.hypertable().map(|hypertable| hypertable.id)).max();
-            let kept = self.open_mut()?.ddl.iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
+            let kept = self.open_mut()?.ddl().iter().filter(|of| matches!(of, Command::CreateHypertable(_))).count();
             return answer(call, &table, highest.unwrap_or(0) + kept as u32, true);
         }
         match self.partition(call, cancel).await? {
@@ -222,7 +222,7 @@ impl Session {
             table.schema.columns.iter_mut().for_each(|column| column.not_null |= column.id == hypertable.time_column);
         }
         table.check_keys()?;
-        self.open_mut()?.overlay.altered.insert(table.id, Arc::new(table));
+        self.open_mut()?.overlay_mut().altered.insert(table.id, Arc::new(table));
         Ok(())
     }
 

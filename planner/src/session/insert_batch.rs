@@ -27,7 +27,7 @@ const AFTER_WAIT: [&str; 3] = [DEADLOCK_DETECTED, LOCK_NOT_AVAILABLE, QUERY_CANC
 impl Session {
     /// Whether [`Self::execute_batch`] is worth a try. Rows that need no lookup gain nothing by it.
     pub(crate) fn takes_batches(&self) -> bool {
-        self.transaction.as_ref().is_some_and(|open| open.was_guarded && !open.failed)
+        self.transaction.as_ref().is_some_and(|open| open.inserts().was_guarded && !open.has_failed())
     }
 
     /// Executes a statement once for each set of values in `parameters`. Returns the number of rows that each

@@ -14,14 +14,15 @@ use meridian_proto::catalog::Table;
 use tokio_util::sync::CancellationToken;
 
 use super::bound_rows::{BadParameter, Bound, BoundRows};
+use super::open::{Extent, OpenTransaction};
 use super::rows::RowMaker;
 use super::sink::TableWriter;
-use super::transaction::meta_deadline;
 use super::values::calls_code;
 use super::write::given_by_values;
 use super::{Prepared, Session};
 use crate::error::SqlError;
 use crate::outcome::Outcome;
+use crate::session::statement_snapshot::meta_deadline;
 use crate::sql::insert_values::Values;
 use crate::sql::returning::Returning;
 use crate::sql::statement::{Insert, InsertSource, Statement};
@@ -41,13 +42,25 @@ pub(super) struct InsertRun {
     held_bytes: usize,
 }
 
+/// What a transaction knows of its latest INSERTs.
+#[derive(Default)]
+pub(super) struct Inserts {
+    /// Rows of consecutive INSERTs that are not sent yet.
+    pub run: Option<Box<InsertRun>>,
+    /// Whether the last statement was an INSERT.
+    pub has_inserted: bool,
+    /// Whether the rows of the last INSERT were checked against other rows.
+    pub was_guarded: bool,
+}
+
 impl Session {
     /// Whether an INSERT looks like the start of a batch: it has parameters, or follows another one.
     pub(super) fn may_begin_run(&mut self, insert: &Insert, table: &Table, parameters: &[ScalarValue]) -> bool {
-        let Some(open) = self.transaction.as_mut().filter(|open| !open.is_alone && open.pinned.is_none()) else {
+        let is_free = |open: &&mut OpenTransaction| open.extent() != Extent::Statement && open.pinned().is_none();
+        let Some(open) = self.transaction.as_mut().filter(is_free) else {
             return false;
         };
-        let follows = std::mem::replace(&mut open.has_inserted, true);
+        let follows = std::mem::replace(&mut open.inserts_mut().has_inserted, true);
         // Defaults are planned once for the run.
         let mut defaults = table.schema.columns.iter().filter_map(|column| column.default.as_ref());
         (follows || !parameters.is_empty())
@@ -82,7 +95,7 @@ impl Session {
             && writer.table.generated.is_empty();
         let bound = is_free.then(BoundRows::default);
         let run = InsertRun { first: Arc::clone(insert), writer, maker, format: self.format(), bound, held_bytes };
-        self.open_mut()?.run = Some(Box::new(run));
+        self.open_mut()?.inserts_mut().run = Some(Box::new(run));
         Ok(outcome)
     }
 
@@ -98,17 +111,19 @@ impl Session {
             Statement::Commit { .. } | Statement::Rollback { .. } | Statement::Execute { .. } => return Ok(None),
             Statement::Insert(insert) => {
                 if let Some(values) = values_for_run(insert)
-                    && let Some(mut run) =
-                        open.run.take_if(|run| run.fits(insert, values, &self.gateway.cluster.catalog.current()))
+                    && let Some(mut run) = open
+                        .inserts_mut()
+                        .run
+                        .take_if(|run| run.fits(insert, values, &self.gateway.cluster.catalog.current()))
                 {
                     let outcome = self.add_to_run(&mut run, insert, values, parameters, cancel).await?;
-                    self.open_mut()?.run = Some(run);
+                    self.open_mut()?.inserts_mut().run = Some(run);
                     return Ok(Some(outcome));
                 }
             }
-            _ => open.has_inserted = false,
+            _ => open.inserts_mut().has_inserted = false,
         }
-        if open.run.is_some() {
+        if open.inserts().run.is_some() {
             Box::pin(self.end_run(false)).await?;
         }
         Ok(None)
@@ -116,7 +131,7 @@ impl Session {
 
     /// Whether [`Self::insert_bound`] is worth a try.
     pub(crate) fn takes_bound_rows(&self) -> bool {
-        let run = self.transaction.as_ref().and_then(|open| open.run.as_ref());
+        let run = self.transaction.as_ref().and_then(|open| open.inserts().run.as_ref());
         run.is_some_and(|run| run.bound.is_some() && run.held_bytes < HELD_BYTES_MAX)
     }
 
@@ -132,7 +147,7 @@ impl Session {
         if let Some(Prepared { statement: Statement::Insert(insert), parameters, .. }) = prepared
             && parameters.len() == bound.values.len()
             && let Some(values) = values_for_run(insert)
-            && let Some(run) = self.transaction.as_mut().and_then(|open| open.run.as_deref_mut())
+            && let Some(run) = self.transaction.as_mut().and_then(|open| open.inserts_mut().run.as_deref_mut())
             && run.fits(insert, values, &self.gateway.cluster.catalog.current())
             && let Some(rows) = &mut run.bound
         {
@@ -173,7 +188,9 @@ impl Session {
 
     /// Sends the rows of the run, and waits until they are stored. `is_last`: the commit of rows alone follows.
     pub(super) async fn end_run(&mut self, is_last: bool) -> Result<(), SqlError> {
-        let Some(mut run) = self.transaction.as_mut().and_then(|open| open.run.take()) else { return Ok(()) };
+        let Some(mut run) = self.transaction.as_mut().and_then(|open| open.inserts_mut().run.take()) else {
+            return Ok(());
+        };
         run.gather()?;
         self.send_held(&mut run.writer, is_last).await?;
         self.finish(run.writer).await.map(drop)

@@ -29,13 +29,14 @@ pub(super) use self::upsert::{Upsert, learn_types};
 use super::Session;
 use super::code::CheckerCode;
 use super::constraints::keys_of;
-use super::transaction::{StatementSnapshot, meta_deadline};
 use crate::context::GatewayContext;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::exec::look_up::rows_like;
 use crate::exec::source::{ClusterSource, ReadStamp};
 use crate::outcome::RowStream;
+use crate::session::statement_snapshot::StatementSnapshot;
+use crate::session::statement_snapshot::meta_deadline;
 use crate::sql::environment::Environment;
 use crate::stream::{cancellable, start};
 
@@ -79,7 +80,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> ConstraintChecker {
         let writes = match &mut self.transaction {
-            Some(open) => open.writes.take(),
+            Some(open) => open.writes_mut().take(),
             None => own,
         };
         let wait = self.lock_wait();
@@ -92,10 +93,10 @@ impl Session {
             is_shared: false,
             cancel: cancel.clone(),
             environment: self.environment(),
-            kept_snapshot: self.transaction.as_ref().and_then(|open| open.snapshot).map(|(snapshot, _)| snapshot),
+            kept_snapshot: self.transaction.as_ref().and_then(|open| open.kept_snapshot()),
             referenced: Hashes::default(),
-            replaced: self.transaction.as_mut().and_then(|open| open.replaced.take()),
-            deferral: self.transaction.as_mut().map(|open| std::mem::take(&mut open.deferral)),
+            replaced: self.transaction.as_mut().and_then(|open| open.replaced_mut().take()),
+            deferral: self.transaction.as_mut().map(|open| std::mem::take(open.deferral_mut())),
             // Last, since it takes the rest of the transaction.
             code: self.checker_code(),
         }
@@ -105,10 +106,10 @@ impl Session {
     pub(super) fn give_back(&mut self, checker: ConstraintChecker) -> Option<Transaction> {
         self.take_checker_code(checker.code);
         let Some(open) = &mut self.transaction else { return Some(checker.writes) };
-        open.writes = Some(checker.writes);
-        open.replaced = checker.replaced;
-        open.deferral = checker.deferral.unwrap_or_default();
-        open.command = open.command.max(checker.command.0 + 1);
+        *open.writes_mut() = Some(checker.writes);
+        *open.replaced_mut() = checker.replaced;
+        *open.deferral_mut() = checker.deferral.unwrap_or_default();
+        open.continue_after(checker.command);
         None
     }
 }

@@ -21,10 +21,10 @@ use super::change::whole_rows;
 use super::keeper::ConstraintChecker;
 use super::query::PlannedQuery;
 use super::sink::commit_own;
-use super::transaction::StatementSnapshot;
 use crate::error::SqlError;
 use crate::exec::catalog::{StatementCatalog, has_hidden};
 use crate::outcome::Outcome;
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::locking::{LockingQuery, RowWait};
 use crate::stream::{collect, ready_within, start};
 

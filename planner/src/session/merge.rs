@@ -12,10 +12,10 @@ use super::Session;
 use super::change::hashes_of_rows;
 use super::code::Write;
 use super::statement::{Described, learn_all, or_texts};
-use super::transaction::StatementSnapshot;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::outcome::Outcome;
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::statement::InsertSource;
 use crate::sql::writes::Merge;
 
@@ -81,7 +81,7 @@ impl Session {
             let mut come = concat_batches(&schema, parts.iter().map(|part| &part.come))?;
             count += gone.num_rows() as u64;
             // The deletions may have cascaded to rows that are to be updated.
-            if let Some(replaced) = self.open_mut()?.replaced.as_ref().filter(|_| come.num_rows() > 0) {
+            if let Some(replaced) = self.open_mut()?.replaced().filter(|_| come.num_rows() > 0) {
                 let kept = replaced.untouched(&table, &gone)?;
                 (gone, come) = (filter_record_batch(&gone, &kept)?, filter_record_batch(&come, &kept)?);
             }

@@ -99,7 +99,7 @@ impl Session {
         }
         changes.push(AccessChange::Own(access.owner));
         changes.extend(access.grants.iter().copied().map(AccessChange::Grant));
-        changes.extend(self.open_mut()?.ddl.iter().filter_map(change_of));
+        changes.extend(self.open_mut()?.ddl().iter().filter_map(change_of));
         changes.into_iter().try_for_each(|change| self.keep(Command::ChangeAccess { object: object.clone(), change }))
     }
 }

@@ -19,7 +19,6 @@ use super::Session;
 use super::columns::text_column;
 use super::parameter::texts;
 use super::temporary::Temporary;
-use super::transaction::{StatementSnapshot, meta_deadline};
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::catalog::{Overlay, StatementCatalog};
@@ -32,6 +31,8 @@ use crate::exec::source::{ClusterSource, FragmentSource, ReadStamp};
 use crate::exec::system::is_system_name;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::plan_cache::{Asked, Description, Lookup, Tables, Template};
+use crate::session::statement_snapshot::StatementSnapshot;
+use crate::session::statement_snapshot::meta_deadline;
 use crate::sql::environment::Environment;
 use crate::sql::functions::session::clock_us;
 use crate::sql::parameters::with_places;
@@ -50,7 +51,7 @@ pub(super) struct PlannedQuery {
 impl Session {
     pub(super) fn environment(&self) -> Arc<Environment> {
         let statement_us = clock_us();
-        let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us);
+        let transaction_us = self.transaction.as_ref().map_or(statement_us, |open| open.started_us());
         let format = Arc::new(self.settings().format(Some(transaction_us)));
         Arc::new(Environment {
             settings: Arc::clone(&self.settings),
@@ -75,10 +76,10 @@ impl Session {
 
     fn catalog_of(&self, view: Arc<CatalogView>, stamp: ReadStamp) -> StatementCatalog {
         let source = Arc::new(ClusterSource { cluster: self.gateway.cluster.clone(), stamp });
-        let mut overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay.clone());
+        let mut overlay = self.transaction.as_ref().map_or_else(Overlay::default, |open| open.overlay().clone());
         overlay.temporary = self.temporary.as_ref().map(Temporary::namespace);
         overlay.results.clone_from(&self.results);
-        overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view.clone());
+        overlay.first_view = self.transaction.as_ref().and_then(|open| open.first_view());
         let path = self.settings().text("search_path").to_owned();
         let schemas = path.split(',').map(|schema| schema.trim().trim_matches('"'));
         let search_path =
@@ -97,8 +98,8 @@ impl Session {
             settings: Arc::clone(&self.settings),
             activity: Arc::clone(&self.gateway.activity),
             named: self.named.clone(),
-            deferred: self.transaction.as_ref().map(|open| open.deferred.clone()),
-            is_in_block: self.transaction.as_ref().is_some_and(|open| !open.implicit && !open.is_alone),
+            deferred: self.transaction.as_ref().map(|open| open.deferred()),
+            is_in_block: self.is_in_block(),
         })
     }
 

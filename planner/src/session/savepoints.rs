@@ -6,10 +6,12 @@ use meridian_proto::{CommandId, Refusal};
 
 use super::Session;
 use super::keeper::Modes;
-use super::transaction::{OpenTransaction, end_pending};
+use super::open::Health;
 use crate::error::SqlError;
 use crate::exec::catalog::Overlay;
 use crate::outcome::Outcome;
+use crate::session::open::OpenTransaction;
+use crate::session::open::end_pending;
 use crate::settings::Settings;
 use crate::table_locks::next_number;
 
@@ -40,7 +42,7 @@ fn outside(what: &str) -> SqlError {
 
 impl Session {
     fn block(&mut self, what: &str) -> Result<&mut OpenTransaction, SqlError> {
-        self.transaction.as_mut().filter(|open| !open.implicit).ok_or_else(|| outside(what))
+        self.transaction.as_mut().filter(|open| open.is_block()).ok_or_else(|| outside(what))
     }
 
     pub(super) fn savepoint(&mut self, name: &str) -> Result<Outcome, SqlError> {
@@ -67,7 +69,7 @@ impl Session {
         let (mark, settings, cursors) = (savepoint.mark.clone(), savepoint.settings.clone(), savepoint.cursors);
         open.savepoints.truncate(place + 1);
         self.go_back(mark).await?;
-        self.open_mut()?.failed = false;
+        self.open_mut()?.health = Health::Sound;
         self.settings().go_back_to(settings);
         self.cursors.end_since(cursors);
         Ok(Outcome::Done { tag: "ROLLBACK".to_owned() })
@@ -80,7 +82,7 @@ impl Session {
         if mark.had_writes && open.writes.is_none() {
             return Err(Refusal::Aborted("a statement was interrupted while it checked keys".to_owned()).into());
         }
-        open.run = None;
+        open.inserts_mut().run = None;
         open.deferred.take();
         end_pending(&self.gateway, &mut open.ddl.split_off(mark.ddl_count));
         open.overlay = mark.overlay;

@@ -13,9 +13,9 @@ use tokio_util::sync::CancellationToken;
 use super::Session;
 use super::constraints::keys_of;
 use super::keeper::{Admitted, ConstraintChecker, Hashes, Upsert, Watch};
-use super::transaction::StatementSnapshot;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
+use crate::session::statement_snapshot::StatementSnapshot;
 
 /// Most referenced keys that are remembered as existing, 16 bytes each.
 const REFERENCED_MAX: usize = 1 << 20;
@@ -179,7 +179,7 @@ impl Session {
     /// Waits until all rows are durable, and commits them unless a transaction is open. Returns the number of rows.
     pub(super) async fn finish(&mut self, mut writer: TableWriter) -> Result<u64, SqlError> {
         self.send_held(&mut writer, self.transaction.is_none()).await?;
-        if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes.as_mut()) {
+        if let Some(writes) = self.transaction.as_mut().and_then(|open| open.writes_mut().as_mut()) {
             writes.settle().await?;
         }
         commit_own(writer.own).await?;
@@ -189,7 +189,7 @@ impl Session {
     pub(super) fn writes<'a>(&'a mut self, own: &'a mut Option<Transaction>) -> &'a mut Transaction {
         self.transaction
             .as_mut()
-            .map_or(own, |open| &mut open.writes)
+            .map_or(own, |open| open.writes_mut())
             .get_or_insert_with(|| self.gateway.begin(self.pid))
     }
 }

@@ -124,7 +124,7 @@ impl Session {
     }
 
     async fn vacuum(&mut self, tag: &str, queries: &[String]) -> Result<Outcome, SqlError> {
-        if tag == "VACUUM" && self.transaction.as_ref().is_some_and(|open| !open.implicit) {
+        if tag == "VACUUM" && self.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "VACUUM cannot run inside a transaction block"));
         }
         for query in queries {
@@ -148,7 +148,7 @@ impl Session {
     }
 
     fn discard_all(&mut self) -> Result<Outcome, SqlError> {
-        if self.transaction.as_ref().is_some_and(|open| !open.implicit) {
+        if self.is_in_block() {
             return Err(SqlError::new(ACTIVE_SQL_TRANSACTION, "DISCARD ALL cannot run inside a transaction block"));
         }
         self.temporary = None;

@@ -26,10 +26,10 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         let snapshot = self.snapshot_of_steps(steps, cancel).await?;
-        self.open_mut()?.pinned = Some(snapshot);
+        self.open_mut()?.pin(Some(snapshot));
         let is_outermost = self.begin_parts()?;
         let outcome = self.run_pinned(steps, parameters, cancel).await;
-        self.open_mut()?.pinned = None;
+        self.open_mut()?.pin(None);
         self.results.clear();
         self.end_parts(is_outermost, outcome, cancel).await
     }

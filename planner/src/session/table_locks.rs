@@ -20,11 +20,11 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::keeper::ConstraintChecker;
-use super::transaction::StatementSnapshot;
 use crate::error::SqlError;
 use crate::exec::catalog::{NamedTables, PUBLIC, StatementCatalog};
 use crate::exec::relation::Relation;
 use crate::outcome::Outcome;
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::locking::LockingQuery;
 use crate::sql::name::Name;
 use crate::sql::name::TEMPORARY;

@@ -1,105 +1,33 @@
 //! The open transaction of a session: its snapshot, its writes, its DDL, and its end.
 
 use std::sync::Arc;
-use std::time::Duration;
 
-use meridian_client::cluster::transaction::StatementStamp;
-use meridian_client::cluster::{CatalogView, LockWait, OwnWorkspace, Transaction};
+use meridian_client::cluster::LockWait;
 use meridian_proto::command::Command;
-use meridian_proto::object::ObjectKind;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, IN_FAILED_SQL_TRANSACTION, INTERNAL_ERROR, NO_ACTIVE_SQL_TRANSACTION,
     READ_ONLY_SQL_TRANSACTION,
 };
-use meridian_proto::{CatalogVersion, CommandId, Refusal, TableId, Ts};
-use tokio::time::Instant;
+use meridian_proto::{CommandId, Refusal};
 use tokio_util::sync::CancellationToken;
 
-use super::insert_run::InsertRun;
-use super::keeper::{Deferral, Replaced};
-use super::savepoints::Savepoint;
+use super::open::{Extent, Health, OpenTransaction, end_pending};
+use super::statement_snapshot::{StatementSnapshot, meta_deadline};
 use super::{Session, TransactionStatus};
-use crate::context::GatewayContext;
 use crate::error::SqlError;
-use crate::exec::catalog::{Deferred, NamedTables, Overlay};
+use crate::exec::catalog::NamedTables;
 use crate::exec::source::ReadStamp;
 use crate::outcome::Outcome;
 use crate::sql::functions::session::clock_us;
 use crate::sql::statement::{Isolation, Statement, TransactionModes};
 use crate::stream::cancellable;
 
-/// Maximum wait for the meta group. After that a statement fails with 57P03.
-pub(super) const META_TIMEOUT: Duration = Duration::from_secs(15);
-
-/// A transaction that was started by BEGIN, or by a message with several statements.
-#[derive(Default)]
-pub(super) struct OpenTransaction {
-    /// Whether the transaction ends with the message that started it.
-    pub implicit: bool,
-    /// Whether the transaction exists for a single statement, which needs several steps.
-    pub is_alone: bool,
-    pub failed: bool,
-    pub started_us: i64,
-    /// Transaction on the data nodes; started by the first write.
-    pub writes: Option<Transaction>,
-    /// Number of the next statement.
-    pub command: u32,
-    /// Snapshot of the first statement, which REPEATABLE READ keeps.
-    pub snapshot: Option<(Ts, CatalogVersion)>,
-    /// Catalog of the previous statement in REPEATABLE READ.
-    pub last_view: Option<Arc<CatalogView>>,
-    /// The catalog at that snapshot.
-    pub first_view: Option<Arc<CatalogView>>,
-
-    pub ddl: Vec<Command>,
-    /// Changes by functions of the last statement.
-    pub deferred: Deferred,
-    pub overlay: Overlay,
-    pub workspace: Option<OwnWorkspace>,
-    /// Existing tables that the workspace has claimed.
-    pub claimed: Vec<TableId>,
-    pub savepoints: Vec<Savepoint>,
-    /// Rows of consecutive INSERTs that are not sent yet.
-    pub run: Option<Box<InsertRun>>,
-    /// Whether the last statement was an INSERT.
-    pub has_inserted: bool,
-    /// Whether the rows of the last INSERT were checked against other rows.
-    pub was_guarded: bool,
-    pub deferral: Deferral,
-    /// The snapshot at which all steps of the running statement read.
-    pub pinned: Option<StatementSnapshot>,
-    /// Rows that the steps or WHEN clauses of the running statement have replaced.
-    pub replaced: Option<Replaced>,
-}
-
-/// The snapshot and the catalog with which a statement runs.
-#[derive(Clone)]
-pub(super) struct StatementSnapshot {
-    pub ts: Ts,
-    pub version: CatalogVersion,
-    pub view: Arc<CatalogView>,
-    /// Number with which the statement writes.
-    pub command: CommandId,
-    /// First command whose writes the statement does not see.
-    pub unseen: CommandId,
-}
-
-impl StatementSnapshot {
-    pub fn stamp(&self) -> StatementStamp {
-        StatementStamp { snapshot: self.ts, version: self.version, command: self.command }
-    }
-}
-
-pub(crate) fn meta_deadline() -> Instant {
-    Instant::now() + META_TIMEOUT
-}
-
 impl Session {
     #[must_use]
     pub fn transaction_status(&self) -> TransactionStatus {
         match &self.transaction {
-            Some(open) if open.failed => TransactionStatus::Failed,
-            Some(open) if !open.implicit => TransactionStatus::Open,
+            Some(open) if open.has_failed() => TransactionStatus::Failed,
+            Some(open) if open.is_block() => TransactionStatus::Open,
             _ => TransactionStatus::Idle,
         }
     }
@@ -108,13 +36,13 @@ impl Session {
     /// Sync.
     pub async fn begin_implicit(&mut self) {
         if self.transaction.is_none() {
-            self.open(true);
+            self.open(Extent::Message);
         }
     }
 
     /// Ends an implicit transaction; fails if the commit does. Has no effect inside BEGIN.
     pub async fn end_implicit(&mut self, commit: bool) -> Result<(), SqlError> {
-        if !self.transaction.as_ref().is_some_and(|open| open.implicit) {
+        if self.transaction.as_ref().is_none_or(OpenTransaction::is_block) {
             return Ok(());
         }
         if commit {
@@ -130,13 +58,13 @@ impl Session {
         self.results.clear();
         self.code.reset();
         if let Some(open) = &mut self.transaction {
-            (open.run, open.pinned, open.replaced) = (None, None, None);
+            open.drop_statement();
         }
         match &mut self.transaction {
             // ROLLBACK TO may need the transaction's whole state.
-            Some(open) if !open.savepoints.is_empty() => open.failed = true,
-            Some(open) if !open.implicit => {
-                open.failed = true;
+            Some(open) if !open.savepoints.is_empty() => open.health = Health::Failed,
+            Some(open) if open.is_block() => {
+                open.health = Health::Failed;
                 self.cursors.end(false);
                 // Nothing can be committed any more, so others need not wait for the ROLLBACK.
                 open.discard(&self.gateway).await;
@@ -159,7 +87,7 @@ impl Session {
         ))
     }
 
-    pub(super) fn open(&mut self, implicit: bool) {
+    pub(super) fn open(&mut self, extent: Extent) {
         let isolation = self.settings().text("default_transaction_isolation").to_owned();
         let read_only = self.settings().text("default_transaction_read_only").to_owned();
         let mut settings = self.settings();
@@ -169,15 +97,15 @@ impl Session {
         let _ = settings.set("transaction_read_only", &read_only, true);
         drop(settings);
         self.named = NamedTables::default();
-        self.transaction = Some(OpenTransaction { implicit, started_us: clock_us(), ..OpenTransaction::default() });
+        self.transaction = Some(OpenTransaction::new(extent, clock_us()));
     }
 
     pub(super) fn begin(&mut self, modes: TransactionModes, start: bool) -> Result<Outcome, SqlError> {
         match &mut self.transaction {
             // Earlier statements of the same message become part of the transaction.
-            Some(open) if open.implicit => open.implicit = false,
+            Some(open) if !open.is_block() => open.extent = Extent::Block,
             Some(_) => self.notice("WARNING", ACTIVE_SQL_TRANSACTION, "there is already a transaction in progress"),
-            None => self.open(false),
+            None => self.open(Extent::Block),
         }
         self.set_modes(modes, false)?;
         let tag = if start { "START TRANSACTION" } else { "BEGIN" };
@@ -186,7 +114,7 @@ impl Session {
 
     /// SET TRANSACTION or SET SESSION CHARACTERISTICS.
     pub(super) fn set_modes(&mut self, modes: TransactionModes, session: bool) -> Result<(), SqlError> {
-        let began = self.transaction.as_ref().is_some_and(|open| open.command > 0);
+        let began = self.transaction.as_ref().is_some_and(OpenTransaction::has_run);
         if let Some(isolation) = modes.isolation {
             check_isolation(isolation)?;
             if began && !session && self.isolation() != isolation {
@@ -245,7 +173,7 @@ impl Session {
             self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
             return Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() });
         };
-        let (failed, implicit) = (open.failed, open.implicit);
+        let (failed, implicit) = (open.has_failed(), !open.is_block());
         if implicit {
             self.notice("WARNING", NO_ACTIVE_SQL_TRANSACTION, "there is no transaction in progress");
         }
@@ -258,7 +186,7 @@ impl Session {
             self.rollback().await;
         }
         if let Some(modes) = modes {
-            self.open(false);
+            self.open(Extent::Block);
             self.set_modes(modes, false)?;
         }
         Ok(Outcome::Done { tag: if commits { "COMMIT" } else { "ROLLBACK" }.to_owned() })
@@ -381,7 +309,12 @@ impl Session {
     }
 
     pub(super) fn is_alone(&self) -> bool {
-        self.transaction.as_ref().is_none_or(|open| open.is_alone)
+        self.transaction.as_ref().is_none_or(|open| open.extent == Extent::Statement)
+    }
+
+    /// Whether the session is between BEGIN and the end of that transaction.
+    pub(super) fn is_in_block(&self) -> bool {
+        self.transaction.as_ref().is_some_and(OpenTransaction::is_block)
     }
 
     pub(super) fn lock_wait(&self) -> LockWait {
@@ -400,54 +333,10 @@ impl Session {
     }
 }
 
-impl OpenTransaction {
-    pub(super) fn next_command(&mut self) -> CommandId {
-        self.command += 1;
-        CommandId(self.command - 1)
-    }
-
-    /// Aborts the rows and the DDL.
-    async fn discard(&mut self, gateway: &GatewayContext) {
-        end_pending(gateway, &mut std::mem::take(&mut self.ddl));
-        self.overlay = Overlay::default();
-        self.deferred.take();
-        if let Some(writes) = self.writes.take() {
-            writes.abort().await;
-        }
-        if let Some(workspace) = self.workspace.take() {
-            workspace.close().await;
-        }
-    }
-
-    /// Makes the changes by functions a part of the DDL, in the order of the statements.
-    pub(super) fn settle(&mut self) {
-        for command in self.deferred.take() {
-            if let Command::DropChunks { table, chunks } = command {
-                self.hide_chunks(table, chunks);
-                continue;
-            }
-            self.overlay.jobs.push(command.clone());
-            self.ddl.push(command);
-        }
-    }
-}
-
 fn check_isolation(isolation: Isolation) -> Result<(), SqlError> {
     if isolation == Isolation::Serializable {
         return Err(SqlError::unsupported("isolation level SERIALIZABLE is not supported")
             .with_hint("REPEATABLE READ is snapshot isolation."));
     }
     Ok(())
-}
-
-/// Saves the current values of sequences that the transaction created, so that they continue from there.
-pub(super) fn end_pending(gateway: &GatewayContext, ddl: &mut [Command]) {
-    for command in ddl {
-        if let Command::CreateObject { object, .. } = command
-            && let ObjectKind::Sequence(sequence) = &mut object.kind
-            && let Some(left) = gateway.sequences.end_pending(object.oid)
-        {
-            sequence.next = left.next;
-        }
-    }
 }

@@ -69,7 +69,7 @@ impl Session {
     ) -> Result<(), SqlError> {
         let (stamp, gateway, pid) =
             (self.statement_snapshot(cancel).await?.stamp(), Arc::clone(&self.gateway), self.pid);
-        let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.begin(pid));
+        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| gateway.begin(pid));
         for table in tables {
             writes.empty(table, stamp, false).await?;
         }

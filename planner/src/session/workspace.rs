@@ -16,9 +16,10 @@ use tokio_util::sync::CancellationToken;
 
 use super::Session;
 use super::hypertable::seals_of;
-use super::transaction::{OpenTransaction, meta_deadline};
 use crate::error::SqlError;
 use crate::exec::catalog::without_hidden;
+use crate::session::open::OpenTransaction;
+use crate::session::statement_snapshot::meta_deadline;
 use crate::stream::cancellable;
 
 impl OpenTransaction {

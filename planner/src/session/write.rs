@@ -96,7 +96,7 @@ impl Session {
         let upsert = insert.conflict.as_ref().map(|of| Upsert::new(of, &table, self, &catalog, parameters));
         let mut writer = TableWriter::new(table, snapshot, upsert.transpose()?, &catalog, cancel);
         if let Some(open) = &mut self.transaction {
-            open.was_guarded = writer.is_guarded();
+            open.inserts_mut().was_guarded = writer.is_guarded();
         }
         writer.returned = insert.returning.is_some().then(Vec::new);
         Ok(writer)

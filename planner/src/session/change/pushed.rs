@@ -32,7 +32,7 @@ use crate::session::constraints::{keys_of, referring};
 use crate::session::keeper::ConstraintChecker;
 use crate::session::returning::{Written, returned_columns};
 use crate::session::sink::commit_own;
-use crate::session::transaction::StatementSnapshot;
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::stream::{cancellable, start};
 
 /// Limits of a statement's broadcast rows. Every shard gets a copy, and builds a hash table of some 80 bytes a row.
@@ -82,7 +82,10 @@ impl Session {
         let may_be_referenced = !is_update && table.hypertable().is_none() && !table.constraints.is_empty();
         let reasons = [
             (!self.settings().is_on("meridian.enable_change_pushdown"), "meridian.enable_change_pushdown is off"),
-            (self.transaction.as_ref().is_some_and(|open| open.replaced.is_some()), "the statement has several parts"),
+            (
+                self.transaction.as_ref().is_some_and(|open| open.replaced().is_some()),
+                "the statement has several parts",
+            ),
             (catalog.view.table(table.id).is_none_or(|of| of.kind != table.kind), "the partitioning is not committed"),
             (fires, "the table has row triggers"),
             (is_update && moves, "a partitioning column is set"),

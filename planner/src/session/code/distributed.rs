@@ -28,7 +28,7 @@ impl Session {
         if statements.is_empty() {
             return Err(SqlError::new(INVALID_PARAMETER_VALUE, "empty command string"));
         }
-        if !transactional.is_true() && !self.open_mut()?.implicit {
+        if !transactional.is_true() && self.open_mut()?.is_block() {
             return Err(SqlError::new(
                 ACTIVE_SQL_TRANSACTION,
                 "distributed_exec cannot run inside a transaction block",
@@ -50,11 +50,12 @@ impl Session {
             for target in targets {
                 self.end_run(false).await?;
                 let open = self.open_mut()?;
-                let (mark, before) = (open.mark(), open.pinned.clone());
-                open.pinned = snapshot.clone().or(before.clone());
+                let (mark, before) = (open.mark(), open.pinned().cloned());
+                open.pin(snapshot.clone().or(before.clone()));
                 self.code.level.node = target.map(|(id, _)| *id);
                 let result = self.run_nested(statement).await;
-                (self.code.level.node, self.open_mut()?.pinned) = (None, before);
+                self.open_mut()?.pin(before);
+                self.code.level.node = None;
                 if result.is_err() {
                     self.go_back(mark).await?;
                 }

@@ -15,7 +15,7 @@ use meridian_pgtypes::{ColumnBuilder, Format};
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{
     ACTIVE_SQL_TRANSACTION, CARDINALITY_VIOLATION, DATATYPE_MISMATCH, FEATURE_NOT_SUPPORTED, INTERNAL_ERROR,
-    NULL_VALUE_NOT_ALLOWED,
+    INVALID_TRANSACTION_TERMINATION, NULL_VALUE_NOT_ALLOWED,
 };
 use tracing::debug;
 
@@ -28,6 +28,7 @@ use crate::exec::code::datum::{Datum, Type, record_fields};
 use crate::exec::code::function::is_user_function;
 use crate::outcome::Outcome;
 use crate::session::Session;
+use crate::session::open::Extent;
 use crate::sql::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use crate::sql::code::literal;
 use crate::sql::code::program::{OnConflict, Source, Sql};
@@ -82,8 +83,11 @@ impl Session {
             self.code.cache = Cache::default();
         }
         // A trigger's statements must see the rows that the firing statement has sent.
-        if let Some(writes) =
-            self.transaction.as_mut().filter(|open| open.run.is_none()).and_then(|open| open.writes.as_mut())
+        if let Some(writes) = self
+            .transaction
+            .as_mut()
+            .filter(|open| open.inserts().run.is_none())
+            .and_then(|open| open.writes_mut().as_mut())
         {
             writes.settle().await?;
         }
@@ -228,6 +232,22 @@ impl Session {
     }
 
     /// `what` names the number in the error for NULL.
+    pub(super) async fn holds_if_any(&mut self, frame: &Frame, condition: Option<&Sql>) -> Result<bool, SqlError> {
+        let Some(condition) = condition else { return Ok(true) };
+        self.holds(frame, condition).await
+    }
+
+    pub(super) async fn next_transaction(&mut self, commits: bool) -> Result<(), SqlError> {
+        if !self.code.level.may_commit {
+            return Err(SqlError::new(INVALID_TRANSACTION_TERMINATION, "invalid transaction termination"));
+        }
+        let ended = self.end_implicit(commits).await;
+        self.gateway.locks.end(self.pid, true);
+        self.open(Extent::Message);
+        self.code.cache = Cache::default();
+        ended
+    }
+
     pub(super) async fn evaluate_integer(&mut self, frame: &Frame, sql: &Sql, what: &str) -> Result<i32, SqlError> {
         let value = self.evaluate_scalar(frame, sql).await?;
         self.convert(value, &SqlType::Int4.into())?

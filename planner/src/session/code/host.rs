@@ -27,7 +27,8 @@ use crate::exec::catalog::{Overlay, StatementCatalog};
 use crate::exec::code::function::{Calls, Host, Results};
 use crate::outcome::RowStream;
 use crate::session::Session;
-use crate::session::transaction::{OpenTransaction, StatementSnapshot};
+use crate::session::open::OpenTransaction;
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::environment::Environment;
 use crate::sql::errors::canceled;
 use crate::stream::start;
@@ -91,14 +92,9 @@ impl SessionHost {
             self.session(caller, &Environment { settings: Arc::new(Mutex::new(settings)), ..environment.clone() });
         let (view, command) = (Arc::clone(&catalog.view), CommandId(0));
         // The source has the snapshot and the transaction's own rows.
-        let pinned = Some(StatementSnapshot { ts: Ts(0), version: view.version(), view, command, unseen: command });
+        let snapshot = StatementSnapshot { ts: Ts(0), version: view.version(), view, command, unseen: command };
         let overlay = Overlay::clone(&catalog.overlay);
-        session.transaction = Some(OpenTransaction {
-            started_us: environment.transaction_us,
-            overlay,
-            pinned,
-            ..OpenTransaction::default()
-        });
+        session.transaction = Some(OpenTransaction::of_reader(environment.transaction_us, overlay, snapshot));
         session.code.source = Some(Arc::clone(&catalog.source));
         session
     }
@@ -121,7 +117,7 @@ impl Session {
         overlay.host = Some(Arc::new(Arc::clone(&self.code.host) as Arc<dyn Host>));
         (overlay.trigger_depth, overlay.node) = (self.code.level.trigger_depth, self.code.level.node);
         if let (Some(source), Some(open)) = (&self.code.source, &self.transaction) {
-            overlay.temporary.clone_from(&open.overlay.temporary);
+            overlay.temporary.clone_from(&open.overlay().temporary);
             catalog.source = Arc::clone(source);
         }
         catalog
@@ -181,18 +177,12 @@ impl Session {
         }
     }
 
-    /// Moves the transaction to a new session. This one keeps a failed one, which can never commit a part of the rows.
+    /// Moves the transaction to a new session.
     pub(super) fn split(&mut self) -> Session {
         self.share_transaction();
         let caller = Caller { cancel: self.code.cancel(), level: self.code.level.clone(), ..Caller::default() };
         let mut other = self.code.host.session(caller, &self.environment());
-        let rest = |open: &OpenTransaction| OpenTransaction {
-            implicit: open.implicit,
-            started_us: open.started_us,
-            failed: true,
-            ..OpenTransaction::default()
-        };
-        other.transaction = self.transaction.as_ref().map(rest);
+        other.transaction = self.transaction.as_ref().map(OpenTransaction::stand_in);
         std::mem::swap(&mut self.transaction, &mut other.transaction);
         (other.temporary, other.named) = (self.temporary.clone(), self.named.clone());
         other.code.cache = std::mem::take(&mut self.code.cache);

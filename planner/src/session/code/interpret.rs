@@ -9,13 +9,13 @@ use arrow::datatypes::Field;
 use futures::future::BoxFuture;
 use meridian_proto::SqlType;
 use meridian_proto::sqlstate::{
-    ASSERT_FAILURE, CASE_NOT_FOUND, DATATYPE_MISMATCH, ERROR_IN_ASSIGNMENT, INVALID_PARAMETER_VALUE,
-    INVALID_TRANSACTION_TERMINATION, NO_DATA_FOUND, NULL_VALUE_NOT_ALLOWED, SYNTAX_ERROR, TOO_MANY_ROWS,
+    ASSERT_FAILURE, CASE_NOT_FOUND, DATATYPE_MISMATCH, ERROR_IN_ASSIGNMENT, INVALID_PARAMETER_VALUE, NO_DATA_FOUND,
+    NULL_VALUE_NOT_ALLOWED, SYNTAX_ERROR, TOO_MANY_ROWS,
 };
 
 use super::frame::{Frame, Record, Rows, Value, Variable};
 use super::raise::{caught, diagnostic};
-use super::state::{Cache, with_stack};
+use super::state::with_stack;
 use crate::error::SqlError;
 use crate::exec::code::callee::Declared;
 use crate::exec::code::datum::Datum;
@@ -48,7 +48,16 @@ enum Turns<'a> {
     Elements(&'a Target, Datum),
 }
 
-impl Session {
+/// Runs the statements of a program. The session runs the SQL within them.
+pub(super) struct Interpreter<'s> {
+    session: &'s mut Session,
+}
+
+impl<'s> Interpreter<'s> {
+    pub(super) fn new(session: &'s mut Session) -> Self {
+        Self { session }
+    }
+
     pub(super) async fn run_program(&mut self, frame: &mut Frame, program: &Program) -> Result<Flow, SqlError> {
         (frame.on_conflict, frame.found, frame.at) = (program.on_conflict, frame.variables.len(), (1, "DECLARE"));
         frame.variables.push(Variable::scalar("found", Datum::flag(false)));
@@ -82,7 +91,7 @@ impl Session {
                 (variable.label, variable.is_constant, variable.not_null) =
                     (label.map(Arc::from), *is_constant, *not_null);
                 let value = match value {
-                    Some(sql) => self.evaluate(frame, sql).await?,
+                    Some(sql) => self.session.evaluate(frame, sql).await?,
                     None => variable.value.clone(),
                 };
                 self.store(&mut variable, value)?;
@@ -100,30 +109,30 @@ impl Session {
         if let Some(other) = like.filter(|like| like.schema.is_none()).and_then(|like| frame.find(&[like.name])) {
             return Ok(frame.variables[other.variable].declared.clone());
         }
-        let key = (self.code.level.scope, text.to_owned());
-        if !self.code.cache.types.contains_key(&key) {
-            let declared = self.current_catalog().declared(text)?;
-            self.code.cache.types.insert(key.clone(), declared);
+        let key = (self.session.code.level.scope, text.to_owned());
+        if !self.session.code.cache.types.contains_key(&key) {
+            let declared = self.session.current_catalog().declared(text)?;
+            self.session.code.cache.types.insert(key.clone(), declared);
         }
-        Ok(self.code.cache.types[&key].clone())
+        Ok(self.session.code.cache.types[&key].clone())
     }
 
     /// Runs a block with handlers. A caught error undoes the block's changes of the database, but not of variables.
     async fn run_guarded(&mut self, frame: &mut Frame, block: &Block) -> Result<Flow, SqlError> {
-        self.end_run(false).await?;
-        let (mark, settings) = (self.open_mut()?.mark(), self.settings().clone());
-        let may_commit = std::mem::take(&mut self.code.level.may_commit);
+        self.session.end_run(false).await?;
+        let (mark, settings) = (self.session.open_mut()?.mark(), self.session.settings().clone());
+        let may_commit = std::mem::take(&mut self.session.code.level.may_commit);
         let result = self.run_lines(frame, &block.body).await;
-        self.code.level.may_commit = may_commit;
+        self.session.code.level.may_commit = may_commit;
         let Err(error) = result else { return result };
         let Some(handler) = block.handlers.iter().find(|handler| handler.catches(&error.sqlstate)) else {
             return Err(error);
         };
-        if !self.is_reader() {
-            self.go_back(mark).await?;
+        if !self.session.is_reader() {
+            self.session.go_back(mark).await?;
         }
-        self.settings().go_back_to(settings);
-        self.code.cache.expressions.clear();
+        self.session.settings().go_back_to(settings);
+        self.session.code.cache.expressions.clear();
         frame.variables.push(Variable::scalar("sqlstate", Datum::text(Some(&error.sqlstate))));
         frame.variables.push(Variable::scalar("sqlerrm", Datum::text(Some(&error.message))));
         let outer = frame.caught.replace((error, frame.at));
@@ -136,7 +145,7 @@ impl Session {
         with_stack(Box::pin(async move {
             // A loop without statements of SQL would never yield or end.
             tokio::task::coop::consume_budget().await;
-            check(&self.code.cancel())?;
+            check(&self.session.code.cancel())?;
             let in_scope = frame.variables.len();
             for line in lines {
                 frame.at = (line.number, line.step.title());
@@ -161,7 +170,7 @@ impl Session {
                     .await;
             }
             Step::Leave { continues, label, condition } => {
-                if self.holds_if_any(frame, condition.as_ref()).await? {
+                if self.session.holds_if_any(frame, condition.as_ref()).await? {
                     return Ok(if *continues { Flow::Continue(label.clone()) } else { Flow::Exit(label.clone()) });
                 }
             }
@@ -169,16 +178,16 @@ impl Session {
             Step::ReturnNext(value) => {
                 check_returns_set(frame, step)?;
                 let value = self.evaluate_if_any(frame, value.as_ref()).await?;
-                self.return_row(frame, value)?;
+                self.session.return_row(frame, value)?;
             }
             Step::ReturnQuery(source) => {
                 check_returns_set(frame, step)?;
-                let rows = self.run_source(frame, source).await?;
+                let rows = self.session.run_source(frame, source).await?;
                 note_count(frame, &rows, true);
-                self.return_rows(frame, rows.columns)?;
+                self.session.return_rows(frame, rows.columns)?;
             }
             Step::Assign { target, index, value } => self.run_assignment(frame, target, index.as_ref(), value).await?,
-            Step::Raise(raise) => self.raise(frame, raise).await?,
+            Step::Raise(raise) => self.session.raise(frame, raise).await?,
             Step::RaiseAgain => {
                 let (error, at) = caught(frame, "RAISE without parameters")?;
                 frame.at = at;
@@ -186,8 +195,8 @@ impl Session {
             }
             Step::Assert { condition, message } => self.run_assertion(frame, condition, message.as_ref()).await?,
             Step::Perform(sql) => {
-                let text = self.filled(frame, sql)?;
-                note_count(frame, &self.perform(&text).await?, true);
+                let text = self.session.filled(frame, sql)?;
+                note_count(frame, &self.session.perform(&text).await?, true);
             }
             Step::Run { source, into } => self.run_into(frame, source, into.as_ref()).await?,
             Step::Call { call, targets } => Box::pin(self.run_call(frame, call, targets)).await?,
@@ -197,19 +206,14 @@ impl Session {
                     self.assign(frame, target, Value::Scalar(value))?;
                 }
             }
-            Step::EndTransaction { commits } => Box::pin(self.next_transaction(*commits)).await?,
+            Step::EndTransaction { commits } => Box::pin(self.session.next_transaction(*commits)).await?,
         }
         Ok(Flow::Next)
     }
 
     async fn evaluate_if_any(&mut self, frame: &Frame, sql: Option<&Sql>) -> Result<Option<Value>, SqlError> {
         let Some(sql) = sql else { return Ok(None) };
-        self.evaluate(frame, sql).await.map(Some)
-    }
-
-    pub(super) async fn holds_if_any(&mut self, frame: &Frame, condition: Option<&Sql>) -> Result<bool, SqlError> {
-        let Some(condition) = condition else { return Ok(true) };
-        self.holds(frame, condition).await
+        self.session.evaluate(frame, sql).await.map(Some)
     }
 
     async fn choose_branch<'a>(
@@ -222,7 +226,7 @@ impl Session {
             frame.declare(SUBJECT, subject);
         }
         for (condition, lines) in branches {
-            if self.holds(frame, condition).await? {
+            if self.session.holds(frame, condition).await? {
                 return Ok(Some(lines));
             }
         }
@@ -262,20 +266,20 @@ impl Session {
         Ok(match over {
             Iteration::While(condition) => Turns::While(condition.as_ref()),
             Iteration::Rows { targets, source } => {
-                Turns::Rows(targets, with_columns(self.run_source(frame, source).await?)?)
+                Turns::Rows(targets, with_columns(self.session.run_source(frame, source).await?)?)
             }
             Iteration::Elements { target, array } => {
-                let array = self.evaluate_scalar(frame, array).await?;
+                let array = self.session.evaluate_scalar(frame, array).await?;
                 if array.is_null() {
                     return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, "FOREACH expression must not be null"));
                 }
                 Turns::Elements(target, elements_of(&array)?)
             }
             Iteration::Range { name, is_reverse, from, to, by } => {
-                let from = i64::from(self.evaluate_integer(frame, from, "lower bound of FOR loop").await?);
-                let to = i64::from(self.evaluate_integer(frame, to, "upper bound of FOR loop").await?);
+                let from = i64::from(self.session.evaluate_integer(frame, from, "lower bound of FOR loop").await?);
+                let to = i64::from(self.session.evaluate_integer(frame, to, "upper bound of FOR loop").await?);
                 let by = match by {
-                    Some(by) => i64::from(self.evaluate_integer(frame, by, "BY value of FOR loop").await?),
+                    Some(by) => i64::from(self.session.evaluate_integer(frame, by, "BY value of FOR loop").await?),
                     None => 1,
                 };
                 if by <= 0 {
@@ -296,7 +300,7 @@ impl Session {
     /// Sets the variables of a loop for a turn. Returns false behind the last one.
     async fn begin_turn(&mut self, frame: &mut Frame, turns: &Turns<'_>, turn: usize) -> Result<bool, SqlError> {
         match turns {
-            Turns::While(condition) => return self.holds_if_any(frame, *condition).await,
+            Turns::While(condition) => return self.session.holds_if_any(frame, *condition).await,
             Turns::Range { from, step, count } if turn < *count => {
                 let last = frame.variables.len() - 1;
                 frame.variables[last].value = Value::Scalar(Datum::integer((from + step * turn as i64) as i32));
@@ -321,15 +325,15 @@ impl Session {
         index: Option<&Sql>,
         value: &Sql,
     ) -> Result<(), SqlError> {
-        let mut value = self.evaluate(frame, value).await?;
+        let mut value = self.session.evaluate(frame, value).await?;
         if let Some(index) = index {
-            let array = self.scalar_of(frame.value(&frame.target(target)?)?);
+            let array = self.session.scalar_of(frame.value(&frame.target(target)?)?);
             if array.of.sql == SqlType::Jsonb {
                 return Err(SqlError::unsupported("assignments to subscripts of jsonb are not supported")
                     .with_hint("Use jsonb_set."));
             }
-            let index = self.evaluate_integer(frame, index, "array subscript in assignment").await?;
-            let element = self.convert(self.scalar_of(value), &elements_of(&array)?.of)?;
+            let index = self.session.evaluate_integer(frame, index, "array subscript in assignment").await?;
+            let element = self.session.convert(self.session.scalar_of(value), &elements_of(&array)?.of)?;
             value = Value::Scalar(with_element(array, index, &element)?);
         }
         self.assign(frame, target, value)
@@ -346,7 +350,7 @@ impl Session {
         }
         let Some(field) = field else { return self.store(variable, value) };
         let (position, old) = variable.field(&field)?;
-        let new = self.convert(self.scalar_of(value), &old.of)?;
+        let new = self.session.convert(self.session.scalar_of(value), &old.of)?;
         if let Value::Record(record) = &mut variable.value {
             (record.values[position], record.is_null) = (new, false);
         }
@@ -359,7 +363,7 @@ impl Session {
                 format!("null value cannot be assigned to variable \"{}\" declared NOT NULL", variable.names[0]);
             return Err(SqlError::new(NULL_VALUE_NOT_ALLOWED, message));
         }
-        variable.value = self.coerce(value, &variable.declared)?;
+        variable.value = self.session.coerce(value, &variable.declared)?;
         Ok(())
     }
 
@@ -375,11 +379,13 @@ impl Session {
     }
 
     async fn run_assertion(&mut self, frame: &Frame, condition: &Sql, message: Option<&Sql>) -> Result<(), SqlError> {
-        if self.holds(frame, condition).await? {
+        if self.session.holds(frame, condition).await? {
             return Ok(());
         }
-        let message =
-            self.evaluate_if_any(frame, message).await?.and_then(|value| self.scalar_of(value).shown(&self.format()));
+        let message = self
+            .evaluate_if_any(frame, message)
+            .await?
+            .and_then(|value| self.session.scalar_of(value).shown(&self.session.format()));
         Err(SqlError::new(ASSERT_FAILURE, message.as_deref().unwrap_or("assertion failed")))
     }
 
@@ -389,7 +395,7 @@ impl Session {
         source: &Source,
         into: Option<&Destination>,
     ) -> Result<(), SqlError> {
-        let (rows, is_static) = (self.run_source(frame, source).await?, matches!(source, Source::Static(_)));
+        let (rows, is_static) = (self.session.run_source(frame, source).await?, matches!(source, Source::Static(_)));
         note_count(frame, &rows, is_static && rows.tag.ends_with(|last: char| last.is_ascii_digit()));
         let Some(into) = into else {
             let unused = || {
@@ -410,11 +416,13 @@ impl Session {
 
     /// Calls a procedure, and assigns its outputs to the variables that were passed for them.
     async fn run_call(&mut self, frame: &mut Frame, call: &Sql, targets: &[Option<Target>]) -> Result<(), SqlError> {
-        let text = self.filled(frame, call)?;
-        let Some(Statement::Code(code)) = self.parse(&text)?.pop() else { return self.run_text(&text).await.map(drop) };
-        let CodeStatement::Call(call) = code.as_ref() else { return self.run_text(&text).await.map(drop) };
-        self.code.running = Default::default();
-        let (candidate, outputs) = self.call_procedure(call, &[]).await?;
+        let text = self.session.filled(frame, call)?;
+        let Some(Statement::Code(code)) = self.session.parse(&text)?.pop() else {
+            return self.session.run_text(&text).await.map(drop);
+        };
+        let CodeStatement::Call(call) = code.as_ref() else { return self.session.run_text(&text).await.map(drop) };
+        self.session.code.running = Default::default();
+        let (candidate, outputs) = self.session.call_procedure(call, &[]).await?;
         for (parameter, value) in candidate.callee.outputs().zip(outputs) {
             let target =
                 candidate.places.iter().position(|place| *place == parameter).and_then(|at| targets.get(at)?.as_ref());
@@ -423,17 +431,6 @@ impl Session {
             self.assign(frame, target.ok_or_else(unwritable)?, Value::Scalar(value))?;
         }
         Ok(())
-    }
-
-    pub(super) async fn next_transaction(&mut self, commits: bool) -> Result<(), SqlError> {
-        if !self.code.level.may_commit {
-            return Err(SqlError::new(INVALID_TRANSACTION_TERMINATION, "invalid transaction termination"));
-        }
-        let ended = self.end_implicit(commits).await;
-        self.gateway.locks.end(self.pid, true);
-        self.open(true);
-        self.code.cache = Cache::default();
-        ended
     }
 }
 

@@ -12,6 +12,7 @@ use meridian_proto::sqlstate::{DATATYPE_MISMATCH, FUNCTION_EXECUTED_NO_RETURN_ST
 
 use super::frame::{Frame, Rows, Value, within};
 use super::interpret::Flow;
+use super::interpret::Interpreter;
 use super::state::{Body, with_stack};
 use crate::error::SqlError;
 use crate::exec::actor::role_name;
@@ -64,7 +65,7 @@ impl Session {
                     // Declarations are resolved in the current catalog, which must not lag.
                     self.describing_catalog(true).await?;
                     let suspended = self.suspend(may_commit)?;
-                    let result = self.run_program(&mut Frame::default(), program).await;
+                    let result = Interpreter::new(self).run_program(&mut Frame::default(), program).await;
                     self.resume(suspended, result.map(|_| done("DO"))).await
                 }
                 CodeStatement::Call(call) => {
@@ -116,7 +117,7 @@ impl Session {
     /// Whether a procedure that is called now may end transactions. The caller's must have nothing to lose.
     fn may_commit(&self) -> bool {
         match self.code.level.depth {
-            0 => self.transaction.as_ref().is_none_or(|open| open.implicit && open.command == 0),
+            0 => self.transaction.as_ref().is_none_or(|open| !open.is_block() && !open.has_run()),
             _ => self.code.level.may_commit,
         }
     }
@@ -305,7 +306,7 @@ impl Session {
         }
         let body = self.body_of(callee)?;
         let flow = match body.as_ref() {
-            Body::Program(program) => self.run_program(frame, program).await?,
+            Body::Program(program) => Interpreter::new(self).run_program(frame, program).await?,
             Body::Sql(statements) => {
                 let result = self.run_sql_body(callee, frame, statements).await;
                 return result.map_err(|error| within(error, &format!("SQL function \"{}\"", routine.name.name)));

@@ -24,8 +24,10 @@ use crate::exec::code::datum::Type;
 use crate::exec::source::FragmentSource;
 use crate::outcome::Outcome;
 use crate::session::Session;
+use crate::session::open::Extent;
+use crate::session::open::OpenTransaction;
 use crate::session::savepoints::Mark;
-use crate::session::transaction::{OpenTransaction, StatementSnapshot};
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::code::program::{Program, Sql};
 use crate::sql::code::template::Placeholder;
 use crate::sql::statement::Statement;
@@ -235,20 +237,17 @@ impl Session {
         self.code.running.has_run_code = true;
         if self.transaction.is_none() {
             let named = self.named.clone();
-            self.open(true);
+            self.open(Extent::Message);
             self.named = named;
             self.code.running.owns_transaction = true;
         }
-        if let Some(open) = &mut self.transaction {
-            // A statement without a transaction has taken number 0.
-            (open.is_alone, open.command) = (false, open.command.max(1));
-        }
+        self.transaction.iter_mut().for_each(OpenTransaction::share);
     }
 
     /// Gives a statement a new number after its code has run, so that its checks see the code's rows.
     pub(in crate::session) fn renew(&mut self, snapshot: &mut StatementSnapshot) {
         if let Some(open) = self.transaction.as_mut().filter(|_| self.code.running.has_run_code) {
-            open.command = open.command.max(snapshot.command.0 + 1);
+            open.continue_after(snapshot.command);
             snapshot.command = open.next_command();
         }
     }
@@ -262,8 +261,7 @@ impl Session {
         self.share_transaction();
         let level = self.code.level.clone();
         self.code.level = Level { depth: level.depth + 1, may_commit, ..level.clone() };
-        let pinned =
-            self.transaction.as_mut().filter(|_| self.code.source.is_none()).and_then(|open| open.pinned.take());
+        let pinned = self.transaction.as_mut().filter(|_| self.code.source.is_none()).and_then(|open| open.pin(None));
         let (running, results) = (std::mem::take(&mut self.code.running), std::mem::take(&mut self.results));
         Ok(Suspended { level, running, named: self.named.clone(), results, pinned })
     }
@@ -281,7 +279,7 @@ impl Session {
         (self.code.level, self.code.running, self.named, self.results) = (level, running, named, results);
         self.code.publish();
         if let Some(open) = self.transaction.as_mut().filter(|_| pinned.is_some()) {
-            open.pinned = pinned;
+            open.pin(pinned);
         }
         result
     }

@@ -29,7 +29,7 @@ use crate::session::change_column::computed_from;
 use crate::session::keeper::ConstraintChecker;
 use crate::session::rows::RowMaker;
 use crate::session::sink::TableWriter;
-use crate::session::transaction::StatementSnapshot;
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::change::Change;
 use crate::sql::code::program::Sql;
 use crate::sql::statement::Insert;
@@ -472,19 +472,19 @@ impl ConstraintChecker {
             self.lock_rows(table, &gone, snapshot).await?;
             let Some(session) = &mut self.code.session else { return Ok(all_passed(gone, come)) };
             let open = session.open_mut()?;
-            open.writes = Some(std::mem::replace(&mut self.writes, self.gateway.transactions.begin()));
-            open.command = open.command.max(self.command.0 + 1);
-            open.deferral = self.deferral.take().unwrap_or_default();
+            *open.writes_mut() = Some(std::mem::replace(&mut self.writes, self.gateway.transactions.begin()));
+            open.continue_after(self.command);
+            *open.deferral_mut() = self.deferral.take().unwrap_or_default();
             let passed = match session.begin_event(table, event_of(&gone, &come)).await {
                 Ok(()) => session.fire_before(table, gone, come).await,
                 Err(error) => Err(error),
             };
             let open = session.open_mut()?;
             self.writes = open
-                .writes
+                .writes_mut()
                 .take()
                 .ok_or_else(|| SqlError::new(INTERNAL_ERROR, "a trigger has ended the transaction"))?;
-            (self.command, self.deferral) = (open.next_command(), Some(std::mem::take(&mut open.deferral)));
+            (self.command, self.deferral) = (open.next_command(), Some(std::mem::take(open.deferral_mut())));
             passed
         })
     }

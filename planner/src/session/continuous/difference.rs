@@ -103,7 +103,7 @@ impl Session {
         written.deleted += gone.num_rows();
         written.inserted += come.num_rows();
         let transactions = self.gateway.transactions.clone();
-        let writes = self.open_mut()?.writes.get_or_insert_with(|| transactions.begin());
+        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| transactions.begin());
         Ok(writes.change(table, &gone, &come, stamp, false).await?)
     }
 }

@@ -127,7 +127,7 @@ impl Session {
         let oldest = catalog.view.chunks_of(find(&catalog, view)?.materialization.id).map(|chunk| chunk.id).min();
         let Some(oldest) = oldest else { return Ok(()) };
         let (gateway, wait) = (Arc::clone(&self.gateway), self.lock_wait());
-        let writes = self.open_mut()?.writes.get_or_insert_with(|| gateway.transactions.begin());
+        let writes = self.open_mut()?.writes_mut().get_or_insert_with(|| gateway.transactions.begin());
         cancellable(cancel, writes.lock_all(oldest, None, wait)).await
     }
 

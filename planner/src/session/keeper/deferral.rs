@@ -80,9 +80,9 @@ impl Session {
                 "SET CONSTRAINTS can only be used in transaction blocks",
             ),
             Some(open) if names.is_empty() => {
-                open.deferral.modes = Modes { defers_all: Some(defers), ..Modes::default() }
+                open.deferral_mut().modes = Modes { defers_all: Some(defers), ..Modes::default() }
             }
-            Some(open) => open.deferral.modes.by_oid.extend(oids.into_iter().flatten().map(|oid| (oid, defers))),
+            Some(open) => open.deferral_mut().modes.by_oid.extend(oids.into_iter().flatten().map(|oid| (oid, defers))),
         }
         self.check_deferred(false, cancel).await?;
         Ok(done("SET CONSTRAINTS"))
@@ -90,7 +90,7 @@ impl Session {
 
     /// Begins a statement with several parts. Returns false if it lies within such a statement.
     pub(in crate::session) fn begin_parts(&mut self) -> Result<bool, SqlError> {
-        let replaced = &mut self.open_mut()?.replaced;
+        let replaced = self.open_mut()?.replaced_mut();
         let is_outermost = replaced.is_none();
         replaced.get_or_insert_default();
         Ok(is_outermost)
@@ -104,7 +104,7 @@ impl Session {
         cancel: &CancellationToken,
     ) -> Result<Outcome, SqlError> {
         if is_outermost {
-            self.open_mut()?.replaced = None;
+            *self.open_mut()?.replaced_mut() = None;
             if outcome.is_ok() {
                 Box::pin(self.check_deferred(false, cancel)).await?;
             }
@@ -118,7 +118,7 @@ impl Session {
         commits: bool,
         cancel: &CancellationToken,
     ) -> Result<(), SqlError> {
-        let Some(deferral) = self.transaction.as_ref().map(|open| &open.deferral) else { return Ok(()) };
+        let Some(deferral) = self.transaction.as_ref().map(|open| open.deferral()) else { return Ok(()) };
         let due: Vec<Dangling> =
             deferral.dangling.iter().filter(|keys| commits || !deferral.defers(keys)).cloned().collect();
         if due.is_empty() {
@@ -133,7 +133,7 @@ impl Session {
             checked?;
         }
         // A rollback to a savepoint can make the keys of a deferrable constraint dangle again.
-        self.open_mut()?.deferral.dangling.retain(|keys| keys.timing.is_deferrable);
+        self.open_mut()?.deferral_mut().dangling.retain(|keys| keys.timing.is_deferrable);
         Ok(())
     }
 }

@@ -24,7 +24,7 @@ use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
 use crate::session::constraints::referring;
 use crate::session::rows::RowMaker;
-use crate::session::transaction::StatementSnapshot;
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::plan::Planning;
 use crate::stream::cancellable;
 

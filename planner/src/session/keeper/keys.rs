@@ -17,7 +17,7 @@ use super::upsert::twice;
 use super::{ConstraintChecker, Now, Upsert};
 use crate::error::SqlError;
 use crate::session::constraints::keys_of;
-use crate::session::transaction::StatementSnapshot;
+use crate::session::statement_snapshot::StatementSnapshot;
 use crate::sql::plan::Planning;
 
 /// Maximum number of keys that a statement remembers of its own rows. Beyond that, its own rows are looked up like
