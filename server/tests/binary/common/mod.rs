@@ -12,6 +12,7 @@ mod raw_client;
 mod small_disk;
 mod sql;
 mod twins;
+mod script;
 
 pub use certs::{Certs, assert_refused, log_in};
 pub use cluster::Cluster;
@@ -22,6 +23,7 @@ pub use ports::Port;
 pub use postgres::{Postgres, unprivileged};
 pub use proxy::Proxy;
 pub use raw_client::{RawClient, Unread};
+pub use script::{Judge, run_script};
 pub use small_disk::SmallDisk;
 pub use sql::{Sql, error_of, sqlstate_of};
 pub use twins::Twins;

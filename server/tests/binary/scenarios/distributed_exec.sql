@@ -2,19 +2,30 @@
 -- covers function: create_distributed_hypertable
 -- covers view: timescaledb_information.data_nodes
 -- covers function: distributed_exec
---! CALL distributed_exec($$ CREATE TABLE m (time int NOT NULL, device int, v int) $$)
---! CALL distributed_exec($$ CREATE TABLE m (time int NOT NULL, device int, v int) $$, transactional => false)
---! SELECT create_distributed_hypertable('m', 'time', 'device', 3, chunk_time_interval => 100)
---! CALL distributed_exec('INSERT INTO m SELECT 1, g, 0 FROM generate_series(1, 30) g')
---! CALL distributed_exec('UPDATE m SET v = v + 1, device = device + 1')
---! SELECT count(*), min(v), max(v) FROM m --> 30|1|1
---! SELECT sum((result ->> 'count')::int), count(DISTINCT node_name) = (SELECT count(*) FROM timescaledb_information.data_nodes) FROM distributed_exec('SELECT count(*) FROM m') --> 30|t
---! SELECT DISTINCT sqlstate, error FROM distributed_exec('SELECT 1 / 0') --> 22012|division by zero
---! SELECT DISTINCT e.node_name = n.node_name, status FROM timescaledb_information.data_nodes n, distributed_exec('SELECT 1', string_to_array(n.node_name, ',')) e --> t|SELECT 1
---! CALL distributed_exec('UPDATE m SET v = 5 / (device - 7)') --> error 22012
---! SELECT sum(v) FROM m --> 30
---! CALL distributed_exec('SELECT 1', node_list => '{nobody}') --> error 42704
---! CALL distributed_exec('SELECT 1', '{}') --> error 22023
---! CALL distributed_exec(NULL) --> error 22023
---! SELECT * FROM create_distributed_restore_point('before') --> error 0A000
---! SELECT create_distributed_restore_point('before') --> error 0A000
+--! CALL distributed_exec($$ CREATE TABLE m (time int NOT NULL, device int, v int) $$);
+--! CALL distributed_exec($$ CREATE TABLE m (time int NOT NULL, device int, v int) $$, transactional => false);
+--! SELECT create_distributed_hypertable('m', 'time', 'device', 3, chunk_time_interval => 100);
+--! CALL distributed_exec('INSERT INTO m SELECT 1, g, 0 FROM generate_series(1, 30) g');
+--! CALL distributed_exec('UPDATE m SET v = v + 1, device = device + 1');
+--! SELECT count(*), min(v), max(v) FROM m;
+--> 30|1|1
+--! SELECT sum((result ->> 'count')::int), count(DISTINCT node_name) = (SELECT count(*) FROM timescaledb_information.data_nodes) FROM distributed_exec('SELECT count(*) FROM m');
+--> 30|t
+--! SELECT DISTINCT sqlstate, error FROM distributed_exec('SELECT 1 / 0');
+--> 22012|division by zero
+--! SELECT DISTINCT e.node_name = n.node_name, status FROM timescaledb_information.data_nodes n, distributed_exec('SELECT 1', string_to_array(n.node_name, ',')) e;
+--> t|SELECT 1
+--! CALL distributed_exec('UPDATE m SET v = 5 / (device - 7)');
+--> error 22012
+--! SELECT sum(v) FROM m;
+--> 30
+--! CALL distributed_exec('SELECT 1', node_list => '{nobody}');
+--> error 42704
+--! CALL distributed_exec('SELECT 1', '{}');
+--> error 22023
+--! CALL distributed_exec(NULL);
+--> error 22023
+--! SELECT * FROM create_distributed_restore_point('before');
+--> error 0A000
+--! SELECT create_distributed_restore_point('before');
+--> error 0A000

@@ -1,6 +1,6 @@
 -- A BEFORE INSERT trigger sees the earlier rows of its statement, by whichever way it reaches its table.
 CREATE TABLE m (n int NOT NULL, step int);
---! SELECT create_hypertable('m', 'n', chunk_time_interval => 3)
+--! SELECT create_hypertable('m', 'n', chunk_time_interval => 3);
 CREATE VIEW peak AS SELECT max(n) AS n FROM m;
 CREATE VIEW summit AS SELECT n FROM peak;
 CREATE FUNCTION fill() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN NEW.step := NEW.n - (SELECT n FROM summit); RETURN NEW; END $$;
@@ -35,16 +35,19 @@ CREATE TABLE edges (parent int REFERENCES nodes);
 CREATE FUNCTION link() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO edges VALUES (NEW.parent); RETURN NEW; END $$;
 CREATE TRIGGER link BEFORE INSERT ON nodes FOR EACH ROW EXECUTE FUNCTION link();
 INSERT INTO nodes VALUES (1, NULL), (2, 1);
-INSERT INTO nodes VALUES (3, 1), (3, 1); -- fails
+INSERT INTO nodes VALUES (3, 1), (3, 1);
+--> error
 
 -- A trigger frees a key that its own statement has written.
 CREATE TABLE latest (id int PRIMARY KEY, v int);
 CREATE FUNCTION make_room() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN IF NEW.v > 0 THEN DELETE FROM latest WHERE id = NEW.id; END IF; RETURN NEW; END $$;
 CREATE TRIGGER make_room BEFORE INSERT ON latest FOR EACH ROW EXECUTE FUNCTION make_room();
 INSERT INTO latest VALUES (1, 1), (2, 2), (1, 3), (1, 4);
-INSERT INTO latest VALUES (3, 1), (3, 0); -- fails
+INSERT INTO latest VALUES (3, 1), (3, 0);
+--> error
 INSERT INTO latest VALUES (4, 1), (4, 2), (4, 0) ON CONFLICT DO NOTHING;
-INSERT INTO latest VALUES (5, 1), (5, 0) ON CONFLICT (id) DO UPDATE SET v = 9; -- fails
+INSERT INTO latest VALUES (5, 1), (5, 0) ON CONFLICT (id) DO UPDATE SET v = 9;
+--> error
 SELECT * FROM latest;
 
 -- UPDATE OF a generated column.

@@ -21,7 +21,8 @@ SAVEPOINT s;
 ALTER TABLE m RENAME w TO x;
 ALTER TABLE m ADD y int NOT NULL DEFAULT 4, ALTER x TYPE int USING length(x);
 SELECT * FROM m;
-ALTER TABLE m ADD CHECK (y > 4); -- fails
+ALTER TABLE m ADD CHECK (y > 4);
+--> error
 ROLLBACK TO s;
 SELECT * FROM m ORDER BY w;
 COMMIT;
@@ -34,15 +35,21 @@ ROLLBACK;
 SELECT * FROM m;
 ALTER TABLE d ALTER id TYPE bigint, ALTER "order" TYPE int USING "order"::int, ADD u int UNIQUE, ADD n serial;
 INSERT INTO d ("order") VALUES (1) RETURNING *;
-DELETE FROM d WHERE id = 1; -- fails
-ALTER TABLE d ADD z int DEFAULT 1, ADD UNIQUE ("order"); -- fails
-ALTER TABLE d ALTER u SET NOT NULL; -- fails
-ALTER TABLE d DROP id; -- fails
-ALTER TABLE m ADD e int DEFAULT 9 REFERENCES d; -- fails
+DELETE FROM d WHERE id = 1;
+--> error
+ALTER TABLE d ADD z int DEFAULT 1, ADD UNIQUE ("order");
+--> error
+ALTER TABLE d ALTER u SET NOT NULL;
+--> error
+ALTER TABLE d DROP id;
+--> error
+ALTER TABLE m ADD e int DEFAULT 9 REFERENCES d;
+--> error
 CREATE INDEX CONCURRENTLY IF NOT EXISTS by_w ON m (w, time DESC);
 CREATE INDEX IF NOT EXISTS by_w ON m (w);
 CREATE UNIQUE INDEX once ON m (time, device);
-INSERT INTO m VALUES (1, 1, 'again'); -- fails
+INSERT INTO m VALUES (1, 1, 'again');
+--> error
 ALTER INDEX once RENAME TO unique_points;
 SELECT indexname, indexdef FROM pg_indexes WHERE schemaname = 's' AND tablename = 'd';
 DROP INDEX CONCURRENTLY by_w;
@@ -62,8 +69,11 @@ ALTER TABLE d RENAME next TO later;
 ALTER TABLE d RENAME TO devices;
 SELECT * FROM joined;
 SELECT * FROM nexts;
-ALTER TABLE devices DROP later; -- fails
+ALTER TABLE devices DROP later;
+--> error
 ALTER TABLE devices DROP extra;
-DROP TABLE devices; -- fails
+DROP TABLE devices;
+--> error
 DROP TABLE devices CASCADE;
-SELECT * FROM nexts; -- fails
+SELECT * FROM nexts;
+--> error

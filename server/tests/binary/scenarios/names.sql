@@ -3,7 +3,7 @@ CREATE TABLE devices (id int, site text);
 CREATE TABLE retired (id int, year int);
 CREATE TABLE racks (id int, rack text, tags int[]);
 CREATE TABLE m (time int NOT NULL, id int, v int, site text, year int);
---! SELECT create_hypertable('m', 'time', chunk_time_interval => 2)
+--! SELECT create_hypertable('m', 'time', chunk_time_interval => 2);
 INSERT INTO devices VALUES (1, 'roof'), (2, 'cellar');
 INSERT INTO retired VALUES (1, 2020), (4, 2021);
 INSERT INTO racks VALUES (1, 'a', '{1,2}'), (2, 'b', '{3}'), (5, 'c', '{}');
@@ -33,12 +33,18 @@ SELECT tags[1], a.tags[2] FROM racks a JOIN racks b USING (id, tags) ORDER BY 1;
 SELECT * FROM (devices JOIN retired USING (id)) j;
 SELECT j.id, site FROM (devices FULL JOIN retired USING (id)) j WHERE id > 1 ORDER BY id;
 SELECT k, y FROM (devices NATURAL JOIN retired) j (k, s, y);
-SELECT devices.id FROM (devices JOIN retired USING (id)) j; -- fails
-SELECT id FROM devices JOIN retired USING (id), racks; -- fails
-SELECT * FROM devices JOIN retired USING (site); -- fails
-SELECT * FROM devices JOIN retired USING (id, id); -- fails
-SELECT * FROM devices CROSS JOIN racks JOIN retired USING (id); -- fails
-SELECT * FROM devices FULL JOIN nowhere USING (id); -- fails
+SELECT devices.id FROM (devices JOIN retired USING (id)) j;
+--> error
+SELECT id FROM devices JOIN retired USING (id), racks;
+--> error
+SELECT * FROM devices JOIN retired USING (site);
+--> error
+SELECT * FROM devices JOIN retired USING (id, id);
+--> error
+SELECT * FROM devices CROSS JOIN racks JOIN retired USING (id);
+--> error
+SELECT * FROM devices FULL JOIN nowhere USING (id);
+--> error
 
 -- The merged column in a subquery.
 SELECT v FROM m WHERE id IN (SELECT id FROM devices JOIN retired USING (id));
@@ -65,18 +71,30 @@ SELECT v FROM m WHERE EXISTS (SELECT FROM devices JOIN retired USING (id) WHERE 
 SELECT id, (SELECT count(*) FROM racks WHERE id > 1) FROM devices JOIN retired USING (id);
 
 -- Ambiguous names.
-SELECT v FROM m WHERE id IN (SELECT id FROM devices, retired); -- fails
-SELECT v FROM m WHERE EXISTS (SELECT FROM devices JOIN retired ON id = 1); -- fails
-SELECT v FROM m WHERE id IN (SELECT id FROM devices JOIN retired USING (id) CROSS JOIN racks); -- fails
-SELECT v FROM m WHERE id IN (SELECT id FROM (SELECT * FROM devices, retired) x); -- fails
-SELECT v FROM m WHERE id IN (SELECT x.id FROM (SELECT devices.id, retired.id FROM devices, retired) x); -- fails
-SELECT v FROM m WHERE id IN (SELECT id FROM (devices CROSS JOIN retired) j); -- fails
-SELECT v FROM m WHERE EXISTS (SELECT count(*) FROM devices, retired GROUP BY id); -- fails
-SELECT v FROM m WHERE v IN (SELECT 10 FROM devices, retired ORDER BY id LIMIT 1); -- fails
-SELECT v FROM m WHERE EXISTS (SELECT FROM devices, retired WHERE EXISTS (SELECT 1 WHERE id = 1)); -- fails
-SELECT v FROM m WHERE EXISTS (SELECT FROM devices, retired, LATERAL (SELECT id) x); -- fails
-DELETE FROM m WHERE id IN (SELECT id FROM devices JOIN retired ON devices.id = retired.id); -- fails
-SELECT v FROM m WHERE v IN (SELECT m.v FROM devices m); -- fails
+SELECT v FROM m WHERE id IN (SELECT id FROM devices, retired);
+--> error
+SELECT v FROM m WHERE EXISTS (SELECT FROM devices JOIN retired ON id = 1);
+--> error
+SELECT v FROM m WHERE id IN (SELECT id FROM devices JOIN retired USING (id) CROSS JOIN racks);
+--> error
+SELECT v FROM m WHERE id IN (SELECT id FROM (SELECT * FROM devices, retired) x);
+--> error
+SELECT v FROM m WHERE id IN (SELECT x.id FROM (SELECT devices.id, retired.id FROM devices, retired) x);
+--> error
+SELECT v FROM m WHERE id IN (SELECT id FROM (devices CROSS JOIN retired) j);
+--> error
+SELECT v FROM m WHERE EXISTS (SELECT count(*) FROM devices, retired GROUP BY id);
+--> error
+SELECT v FROM m WHERE v IN (SELECT 10 FROM devices, retired ORDER BY id LIMIT 1);
+--> error
+SELECT v FROM m WHERE EXISTS (SELECT FROM devices, retired WHERE EXISTS (SELECT 1 WHERE id = 1));
+--> error
+SELECT v FROM m WHERE EXISTS (SELECT FROM devices, retired, LATERAL (SELECT id) x);
+--> error
+DELETE FROM m WHERE id IN (SELECT id FROM devices JOIN retired ON devices.id = retired.id);
+--> error
+SELECT v FROM m WHERE v IN (SELECT m.v FROM devices m);
+--> error
 
 -- Other names that a subquery has.
 SELECT year FROM (SELECT d.*, r.year FROM devices d, retired r) x;

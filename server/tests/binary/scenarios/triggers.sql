@@ -2,7 +2,7 @@
 -- covers statement: CREATE TRIGGER, ALTER TRIGGER, DROP TRIGGER, ALTER TABLE DISABLE TRIGGER
 CREATE TABLE devices (id int PRIMARY KEY);
 CREATE TABLE m (time int NOT NULL, device int REFERENCES devices ON DELETE CASCADE ON UPDATE CASCADE, v int CHECK (v <= 100), edits int NOT NULL, PRIMARY KEY (device, time));
---! SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 10)
+--! SELECT create_hypertable('m', 'time', 'device', 3, chunk_time_interval => 10);
 CREATE TABLE log (entry text);
 INSERT INTO devices VALUES (1), (2);
 CREATE FUNCTION note() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN INSERT INTO log VALUES (concat_ws(' ', TG_NAME, TG_WHEN, TG_LEVEL, TG_OP, TG_TABLE_NAME, TG_ARGV[0], OLD, NEW, pg_trigger_depth())); RETURN coalesce(NEW, OLD); END $$;
@@ -12,11 +12,15 @@ CREATE TRIGGER b BEFORE INSERT OR UPDATE OR DELETE ON m FOR EACH ROW EXECUTE PRO
 CREATE TRIGGER c AFTER INSERT OR UPDATE OR DELETE ON m FOR EACH ROW EXECUTE FUNCTION note();
 CREATE TRIGGER d AFTER UPDATE OF v ON m FOR EACH ROW WHEN (NEW.v > OLD.v AND OLD.* IS DISTINCT FROM NEW.*) EXECUTE FUNCTION note();
 CREATE TRIGGER e AFTER INSERT OR UPDATE OR DELETE OR TRUNCATE ON m EXECUTE FUNCTION note();
-CREATE TRIGGER e AFTER INSERT ON m EXECUTE FUNCTION note(); -- fails
-CREATE TRIGGER f AFTER INSERT ON m FOR EACH ROW WHEN (OLD.v > 0) EXECUTE FUNCTION note(); -- fails
-SELECT note(); -- fails
+CREATE TRIGGER e AFTER INSERT ON m EXECUTE FUNCTION note();
+--> error
+CREATE TRIGGER f AFTER INSERT ON m FOR EACH ROW WHEN (OLD.v > 0) EXECUTE FUNCTION note();
+--> error
+SELECT note();
+--> error
 INSERT INTO m VALUES (1, 1, 5), (2, 1, -1), (30, 2, 500) RETURNING *;
-INSERT INTO m SELECT g, 1, g FROM generate_series(12, 13) g; -- fails
+INSERT INTO m SELECT g, 1, g FROM generate_series(12, 13) g;
+--> error
 DELETE FROM log RETURNING *;
 INSERT INTO m VALUES (30, 2, 0), (1, 1, 9), (3, 1, 3) ON CONFLICT (device, time) DO UPDATE SET v = excluded.v - 1 RETURNING *;
 INSERT INTO m VALUES (1, 1, 0) ON CONFLICT DO NOTHING;
@@ -36,9 +40,11 @@ DELETE FROM log RETURNING *;
 
 -- Definitions
 SELECT tgname, tgtype, tgenabled, tgfoid::regproc, pg_get_triggerdef(oid) FROM pg_trigger WHERE NOT tgisinternal AND tgqual IS NULL;
-DROP FUNCTION mend; -- fails
+DROP FUNCTION mend;
+--> error
 DROP FUNCTION mend CASCADE;
-ALTER TABLE m DROP COLUMN v; -- fails
+ALTER TABLE m DROP COLUMN v;
+--> error
 ALTER TABLE m DISABLE TRIGGER b; DROP TRIGGER c ON m; ALTER TRIGGER d ON m RENAME TO rising; ALTER TABLE m RENAME v TO value;
 UPDATE m SET value = 7;
 TRUNCATE m;
@@ -51,9 +57,11 @@ CREATE TRIGGER skip BEFORE INSERT ON once FOR EACH ROW EXECUTE FUNCTION skip_kno
 INSERT INTO once VALUES (1), (1), (200), (2);
 CREATE FUNCTION interfere() RETURNS trigger LANGUAGE plpgsql AS $$ BEGIN DELETE FROM once; RETURN NEW; END $$;
 CREATE TRIGGER interfere BEFORE UPDATE ON once FOR EACH ROW EXECUTE FUNCTION interfere();
-UPDATE once SET n = 0; -- fails
+UPDATE once SET n = 0;
+--> error
 SELECT * FROM once;
---! CREATE TRIGGER t AFTER INSERT ON m REFERENCING NEW TABLE AS n EXECUTE FUNCTION note() --> error 0A000
+--! CREATE TRIGGER t AFTER INSERT ON m REFERENCING NEW TABLE AS n EXECUTE FUNCTION note();
+--> error 0A000
 
 -- Records in parentheses and in ROW.
 CREATE TABLE watched (id int, v int); CREATE TABLE versions (id int, v int); INSERT INTO watched VALUES (1, 1), (2, NULL);

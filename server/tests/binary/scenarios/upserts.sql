@@ -6,24 +6,32 @@ CREATE TABLE m (time int, device int, v int DEFAULT 7, CONSTRAINT point PRIMARY 
 INSERT INTO m SELECT t, t % 3, t FROM generate_series(1, 15) t;
 INSERT INTO m VALUES (1, 1, 0), (1, 2, 0), (1, 2, 5) ON CONFLICT DO NOTHING RETURNING *;
 INSERT INTO m AS x VALUES (2, 0, 1), (2, 2, 9), (3, 0, 1) ON CONFLICT ON CONSTRAINT point DO UPDATE SET v = x.v + excluded.v WHERE x.v < excluded.v RETURNING x.*;
-INSERT INTO m VALUES (2, 2, 1), (2, 2, 2) ON CONFLICT (device, time) DO UPDATE SET v = 1; -- fails
-INSERT INTO m VALUES (2, 2, 1) ON CONFLICT (time) DO NOTHING; -- fails
+INSERT INTO m VALUES (2, 2, 1), (2, 2, 2) ON CONFLICT (device, time) DO UPDATE SET v = 1;
+--> error
+INSERT INTO m VALUES (2, 2, 1) ON CONFLICT (time) DO NOTHING;
+--> error
 INSERT INTO m VALUES (4, 1, 0), (4, 1, 1) ON CONFLICT (time, device) DO UPDATE SET time = m.time + 10 RETURNING *;
-INSERT INTO m VALUES (5, 2, 0) ON CONFLICT (time, device) DO UPDATE SET time = 8; -- fails
+INSERT INTO m VALUES (5, 2, 0) ON CONFLICT (time, device) DO UPDATE SET time = 8;
+--> error
 CREATE TABLE u (id int PRIMARY KEY, mail text UNIQUE);
 INSERT INTO u VALUES (1, 'a'), (2, 'b');
 INSERT INTO u VALUES (3, 'a'), (3, 'c') ON CONFLICT DO NOTHING RETURNING *;
 INSERT INTO u VALUES (1, 'b') ON CONFLICT (mail) DO NOTHING;
 INSERT INTO u VALUES (1, 'z'), (4, 'a') ON CONFLICT (id) DO UPDATE SET mail = excluded.mail;
-INSERT INTO u VALUES (5, 'q'), (1, 'q') ON CONFLICT (id) DO UPDATE SET mail = excluded.mail; -- fails
+INSERT INTO u VALUES (5, 'q'), (1, 'q') ON CONFLICT (id) DO UPDATE SET mail = excluded.mail;
+--> error
 SELECT * FROM u;
 CREATE TABLE src AS SELECT t AS time, t % 3 AS device, t % 4 AS v FROM generate_series(10, 19) t;
 MERGE INTO m USING src s ON m.time = s.time AND m.device = s.device WHEN MATCHED AND s.v = 0 THEN DELETE WHEN MATCHED AND s.v = 1 THEN DO NOTHING WHEN MATCHED THEN UPDATE SET v = m.v + s.v WHEN NOT MATCHED AND v > 1 THEN INSERT VALUES (time, device, v) WHEN NOT MATCHED THEN INSERT (device, v, time) VALUES (s.device, DEFAULT, s.time);
 SELECT * FROM m;
-MERGE INTO m USING src ON m.device = src.device WHEN MATCHED THEN DELETE; -- fails
-MERGE INTO u USING (VALUES (1, 1), (1, 2)) s (id, n) ON u.id = s.id WHEN MATCHED AND n = 1 THEN DELETE WHEN MATCHED THEN UPDATE SET mail = 'x'; -- fails
-MERGE INTO u USING (VALUES (1), (9)) s (id) ON u.id = s.id WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT VALUES (2); -- fails
-MERGE INTO u USING src ON false WHEN MATCHED THEN DELETE WHEN MATCHED THEN DELETE; -- fails
+MERGE INTO m USING src ON m.device = src.device WHEN MATCHED THEN DELETE;
+--> error
+MERGE INTO u USING (VALUES (1, 1), (1, 2)) s (id, n) ON u.id = s.id WHEN MATCHED AND n = 1 THEN DELETE WHEN MATCHED THEN UPDATE SET mail = 'x';
+--> error
+MERGE INTO u USING (VALUES (1), (9)) s (id) ON u.id = s.id WHEN MATCHED THEN DELETE WHEN NOT MATCHED THEN INSERT VALUES (2);
+--> error
+MERGE INTO u USING src ON false WHEN MATCHED THEN DELETE WHEN MATCHED THEN DELETE;
+--> error
 PREPARE put AS WITH s AS (SELECT $1::int AS id) MERGE INTO u t USING s ON t.id = s.id WHEN MATCHED THEN UPDATE SET mail = $2 WHEN NOT MATCHED THEN INSERT VALUES (id, $2);
 EXECUTE put(1, 'one');
 EXECUTE put(8, 'eight');
@@ -37,5 +45,6 @@ MERGE INTO src USING u ON false WHEN NOT MATCHED THEN INSERT DEFAULT VALUES;
 CREATE TABLE dated (day date, n int);
 INSERT INTO dated SELECT '2024-01-01', generate_series(1, 3);
 INSERT INTO dated SELECT '2024-01-02', n FROM dated ORDER BY -n LIMIT 2;
-INSERT INTO dated SELECT * FROM (SELECT '2024-01-03' AS day, 1) typed; -- fails
+INSERT INTO dated SELECT * FROM (SELECT '2024-01-03' AS day, 1) typed;
+--> error
 SELECT * FROM dated;

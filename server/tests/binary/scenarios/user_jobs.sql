@@ -1,25 +1,34 @@
 -- Jobs with routines of one's own.
 -- covers function: add_job, alter_job, delete_job, run_job
 -- covers view: timescaledb_information.jobs
---! CREATE TABLE m (time timestamptz NOT NULL, v int); SELECT create_hypertable('m', 'time')
---! INSERT INTO m VALUES ('2020-01-01Z', 1), ('2020-02-01Z', 2), (now(), 3)
---! CREATE PROCEDURE expire(job_id int, config jsonb) LANGUAGE plpgsql AS $$ DECLARE age interval; chunk regclass; BEGIN SELECT jsonb_object_field_text(config, 'age')::interval INTO STRICT age; FOR chunk IN SELECT show_chunks('m', older_than => age) LOOP RAISE NOTICE 'expired: %', chunk; COMMIT; END LOOP; PERFORM drop_chunks(format('%I.%I', hypertable_schema, hypertable_name), older_than => age) FROM timescaledb_information.hypertables; END $$
---! CREATE FUNCTION has_age(config jsonb) RETURNS void LANGUAGE plpgsql AS $$ BEGIN IF config ->> 'age' IS NULL THEN RAISE 'no age'; END IF; END $$
---! SELECT add_job('has_age', '1 day') --> error 42883
---! SELECT add_job('expire', '1 day', check_config => 'has_age') --> error P0001
---! SELECT add_job('expire', '1 day', '{"age": "1000 years"}', scheduled => false, check_config => 'has_age'::regproc) >= 1000 --> t
---! SELECT alter_job(job_id, config => '{}') FROM timescaledb_information.jobs --> error P0001
---! SELECT alter_job(job_id, config => '{"age": "1 year"}') FROM timescaledb_information.jobs
---! SELECT proc_schema, proc_name, owner, config, check_name, hypertable_name IS NULL FROM timescaledb_information.jobs --> s|expire|meridian|{"age": "1 year"}|has_age|t
---! DO $$ DECLARE id int := (SELECT job_id FROM timescaledb_information.jobs); BEGIN CALL run_job(id); PERFORM delete_job(id); END $$
---! SELECT v, (SELECT count(*) FROM timescaledb_information.jobs) FROM m --> 3|0
---! CALL run_job(1) --> error 42704
+--! CREATE TABLE m (time timestamptz NOT NULL, v int); SELECT create_hypertable('m', 'time');
+--! INSERT INTO m VALUES ('2020-01-01Z', 1), ('2020-02-01Z', 2), (now(), 3);
+--! CREATE PROCEDURE expire(job_id int, config jsonb) LANGUAGE plpgsql AS $$ DECLARE age interval; chunk regclass; BEGIN SELECT jsonb_object_field_text(config, 'age')::interval INTO STRICT age; FOR chunk IN SELECT show_chunks('m', older_than => age) LOOP RAISE NOTICE 'expired: %', chunk; COMMIT; END LOOP; PERFORM drop_chunks(format('%I.%I', hypertable_schema, hypertable_name), older_than => age) FROM timescaledb_information.hypertables; END $$;
+--! CREATE FUNCTION has_age(config jsonb) RETURNS void LANGUAGE plpgsql AS $$ BEGIN IF config ->> 'age' IS NULL THEN RAISE 'no age'; END IF; END $$;
+--! SELECT add_job('has_age', '1 day');
+--> error 42883
+--! SELECT add_job('expire', '1 day', check_config => 'has_age');
+--> error P0001
+--! SELECT add_job('expire', '1 day', '{"age": "1000 years"}', scheduled => false, check_config => 'has_age'::regproc) >= 1000;
+--> t
+--! SELECT alter_job(job_id, config => '{}') FROM timescaledb_information.jobs;
+--> error P0001
+--! SELECT alter_job(job_id, config => '{"age": "1 year"}') FROM timescaledb_information.jobs;
+--! SELECT proc_schema, proc_name, owner, config, check_name, hypertable_name IS NULL FROM timescaledb_information.jobs;
+--> s|expire|meridian|{"age": "1 year"}|has_age|t
+--! DO $$ DECLARE id int := (SELECT job_id FROM timescaledb_information.jobs); BEGIN CALL run_job(id); PERFORM delete_job(id); END $$;
+--! SELECT v, (SELECT count(*) FROM timescaledb_information.jobs) FROM m;
+--> 3|0
+--! CALL run_job(1);
+--> error 42704
 
 -- A job that refreshes an aggregate and then drops its raw rows.
---! CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE RETURN 2 * n
---! CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', time), sum(twice(v)) FROM m GROUP BY 1 WITH NO DATA
---! CREATE PROCEDURE roll_up(job_id int, config jsonb) LANGUAGE plpgsql AS $$ BEGIN INSERT INTO m VALUES ('2020-01-01Z', 4); CALL refresh_continuous_aggregate('daily', NULL, NULL); PERFORM drop_chunks('m', interval '1 year'); END $$
---! CALL run_job(add_job('roll_up', '1 day', scheduled => false))
---! SELECT sum(sum), (SELECT sum(v) FROM m) FROM daily --> 14|3
---! DROP FUNCTION twice --> error 2BP01
---! SELECT delete_job(job_id) FROM timescaledb_information.jobs
+--! CREATE FUNCTION twice(n int) RETURNS int IMMUTABLE RETURN 2 * n;
+--! CREATE MATERIALIZED VIEW daily WITH (timescaledb.continuous) AS SELECT time_bucket('1 day', time), sum(twice(v)) FROM m GROUP BY 1 WITH NO DATA;
+--! CREATE PROCEDURE roll_up(job_id int, config jsonb) LANGUAGE plpgsql AS $$ BEGIN INSERT INTO m VALUES ('2020-01-01Z', 4); CALL refresh_continuous_aggregate('daily', NULL, NULL); PERFORM drop_chunks('m', interval '1 year'); END $$;
+--! CALL run_job(add_job('roll_up', '1 day', scheduled => false));
+--! SELECT sum(sum), (SELECT sum(v) FROM m) FROM daily;
+--> 14|3
+--! DROP FUNCTION twice;
+--> error 2BP01
+--! SELECT delete_job(job_id) FROM timescaledb_information.jobs;
