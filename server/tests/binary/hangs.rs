@@ -1,4 +1,5 @@
-//! A node whose process lives, while one of its shards or its disk hangs. Only root can freeze a disk.
+//! A node whose process lives, while one of its shards or its disk hangs. Only root can freeze a disk, so
+//! `.ci/test` leaves the tests whose names end in `disk_hangs` to root.
 
 use nix::sys::ptrace;
 use nix::sys::wait::{WaitPidFlag, waitpid};
@@ -11,7 +12,17 @@ const STATE: &str = "SELECT state FROM meridian_information.nodes WHERE node_nam
 const DEVICES: usize = 100;
 
 #[tokio::test]
-async fn other_replicas_take_over_from_a_hung_shard_or_disk() {
+async fn other_replicas_take_over_when_a_shard_hangs() {
+    check_takeover(|node, _| StoppedThreads::of(node, "shard-1"), "shard 1 does not answer").await;
+}
+
+#[tokio::test]
+async fn other_replicas_take_over_when_a_disk_hangs() {
+    check_takeover(|_, disk| disk.freeze(), "the disk").await;
+}
+
+/// The node hangs until the result of `hang` is dropped.
+async fn check_takeover<T>(hang: impl FnOnce(&Node, &SmallDisk) -> T, reason: &str) {
     let disk = SmallDisk::new(128);
     let mut cluster = Cluster::start(1, 1);
     cluster.add_data_on(&disk, "dn2", &FLAGS);
@@ -22,18 +33,12 @@ async fn other_replicas_take_over_from_a_hung_shard_or_disk() {
     insert(&sql, 0).await;
     until_dn2_leads_again(&sql).await;
 
-    let shard = StoppedThreads::of(node, "shard-1");
+    let hung = hang(node, &disk);
     insert(&sql, 1).await;
-    assert_replaced(&sql, node, "shard 1 does not answer").await;
-    drop(shard);
+    assert_replaced(&sql, node, reason).await;
+    drop(hung);
     until_dn2_leads_again(&sql).await;
 
-    if let Some(frozen) = disk.freeze() {
-        insert(&sql, 2).await;
-        assert_replaced(&sql, node, "the disk").await;
-        drop(frozen);
-        until_dn2_leads_again(&sql).await;
-    }
     let rows = "SELECT time, count(*) FROM t GROUP BY time ORDER BY time";
     let expected = sql.rows(rows).await;
     cluster.data[0].kill();
@@ -68,16 +73,33 @@ async fn nodes_leave_a_leader_whose_disk_hangs() {
     cluster.add_access("an3", &[]);
     cluster.wait_ready();
     cluster.wait_voters(3);
+    elect_the_first(&mut cluster).await;
     let (at_leader, sql) = (cluster.connect().await, cluster.access[1].connect().await);
 
-    let frozen = disk.freeze().filter(|_| cluster.leader() == 0);
+    let frozen = disk.freeze();
     sql.run("CREATE TABLE t (time int NOT NULL, device int)").await;
     let down = "SELECT node_name FROM meridian_information.nodes WHERE state = 'down'";
-    sql.wait_for(down, if frozen.is_some() { &["an1"] } else { &[] }).await;
+    sql.wait_for(down, &["an1"]).await;
     insert(&sql, 0).await;
     insert(&at_leader, 1).await;
     drop(frozen);
     sql.wait_for(down, &[]).await;
+}
+
+/// Ends other leaders until the first access node wins an election. It has an even chance in each.
+async fn elect_the_first(cluster: &mut Cluster) {
+    for _ in 0..20 {
+        let leader = cluster.leader();
+        if leader == 0 {
+            return;
+        }
+        cluster.access[leader].kill();
+        // The answer needs a new leader. A quick restart would keep the old one.
+        cluster.connect().await.run("SELECT * FROM meridian_information.nodes").await;
+        cluster.access[leader].run();
+        cluster.wait_ready();
+    }
+    panic!("the first node never leads");
 }
 
 /// Writes to every chunk, and reads the rows back.

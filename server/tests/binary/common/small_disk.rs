@@ -110,18 +110,17 @@ impl SmallDisk {
         fs::remove_file(self.filler()).expect("the filler");
     }
 
-    /// Makes every write to the disk hang until the result is dropped. `None` for a tmpfs, which cannot be frozen.
-    pub fn freeze(&self) -> Option<Frozen> {
-        self.is_root.then(|| {
-            // The shell thaws the disk when its input ends, so even a test that is killed leaves nothing frozen.
-            let script = r#"PATH=$PATH:/sbin:/usr/sbin; fsfreeze -f "$0" && echo frozen && read _; fsfreeze -u "$0""#;
-            let mut shell = Command::new("sh");
-            shell.args(["-c", script]).arg(&self.mount_point);
-            let mut command = self.command(&shell);
-            let mut shell = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("sh");
-            assert_eq!(first_line(&mut shell), "frozen\n");
-            Frozen(shell)
-        })
+    /// Makes every write to the disk hang until the result is dropped.
+    pub fn freeze(&self) -> Frozen {
+        assert!(self.is_root, "only root can freeze a disk");
+        // The shell thaws the disk when its input ends, so even a test that is killed leaves nothing frozen.
+        let script = r#"PATH=$PATH:/sbin:/usr/sbin; fsfreeze -f "$0" && echo frozen && read _; fsfreeze -u "$0""#;
+        let mut shell = Command::new("sh");
+        shell.args(["-c", script]).arg(&self.mount_point);
+        let mut command = self.command(&shell);
+        let mut shell = command.process_group(0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("sh");
+        assert_eq!(first_line(&mut shell), "frozen\n");
+        Frozen(shell)
     }
 
     fn filler(&self) -> PathBuf {
