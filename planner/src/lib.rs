@@ -36,6 +36,9 @@ pub mod session;
 
 pub mod gateway;
 
+#[cfg(test)]
+mod fixtures;
+
 pub use context::{GatewayContext, StatementResources};
 pub use error::SqlError;
 pub use meridian_fragment::{Account, Accounting, end_largest};

@@ -1,6 +1,8 @@
 //! PostgreSQL's system catalogs, `pg_catalog` and `information_schema`, and the functions that clients call on them.
 //! Their rows are computed from the statement's own catalog. Queries on them are planned and executed like any other.
 
+mod constants;
+mod column_type;
 mod definitions;
 mod fixed;
 mod types;
@@ -42,7 +44,7 @@ use self::definitions::{Definition, INFORMATION_SCHEMA};
 use self::values::batch;
 use super::catalog::StatementCatalog;
 use super::virtual_table::VirtualTable;
-pub(crate) use catalogs::EXTENSION;
+pub(crate) use constants::EXTENSION;
 pub(crate) use functions::find as find_function;
 pub(crate) use keywords::{KEYWORDS, keywords};
 pub(crate) use objects::StatementObjects;

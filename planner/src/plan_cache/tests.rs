@@ -14,7 +14,7 @@ use super::*;
 use crate::error::SqlError;
 use crate::exec::remote_scan::RemoteScanExec;
 use crate::exec::tests::{Answer, Bench};
-use crate::sql::environment::tests::environment;
+use crate::fixtures::environment;
 
 /// The origin of a statement's plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

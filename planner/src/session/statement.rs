@@ -14,7 +14,7 @@ use crate::exec::system::EXTENSION;
 use crate::outcome::{Outcome, OutputColumn};
 use crate::sql::calls::{REFRESH, REFRESH_POLICY, called_procedure};
 use crate::sql::continuous::ContinuousStatement;
-use crate::sql::statement::{Statement};
+use crate::sql::statement::Statement;
 use crate::sql::syntax::parse_query_text;
 
 /// The types of a statement's parameters, and the columns of its result if it has one.

@@ -6,8 +6,8 @@ use datafusion::sql::sqlparser::tokenizer::Token;
 use meridian_proto::compression::{CompressionChange, OrderByName};
 use meridian_proto::sqlstate::{AMBIGUOUS_FUNCTION, INVALID_PARAMETER_VALUE, SYNTAX_ERROR};
 
-use super::statement::CompressionOptions;
 use super::statement::AlterCompression;
+use super::statement::CompressionOptions;
 use super::statement::Statement;
 use super::syntax::parse_sql;
 use super::table_change::{self, TableChange};

@@ -68,28 +68,8 @@ impl Environment {
 }
 
 #[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
-
-    pub(crate) fn environment(zone: &str) -> Arc<Environment> {
-        let mut settings = Settings::new("meridian", &[]).unwrap();
-        settings.set("timezone", zone, false).unwrap();
-        let now_us = 1_700_000_000_000_000;
-        Arc::new(Environment {
-            format: Arc::new(settings.format(Some(now_us))),
-            settings: Arc::new(Mutex::new(settings)),
-            notices: Notices::default(),
-            read_only: false,
-            user: "meridian".to_owned(),
-            session_user: "meridian".to_owned(),
-            database: "meridian".to_owned(),
-            pid: 7,
-            locks: Arc::default(),
-            sequences: Arc::default(),
-            transaction_us: now_us,
-            statement_us: now_us + 1,
-        })
-    }
+mod tests {
+    use crate::fixtures::environment;
 
     #[test]
     fn zones_are_named_as_timezone_reads_them() {

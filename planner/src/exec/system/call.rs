@@ -13,13 +13,14 @@ use datafusion::logical_expr::{
 use meridian_proto::SqlType;
 
 use super::objects::StatementObjects;
-use super::types::ColumnType;
 use super::values::Value;
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
+use crate::exec::system::column_type::ColumnType;
 use crate::sql::calls::no_such_function;
 use crate::sql::environment::Environment;
 use crate::sql::errors::external;
+use crate::sql::identifiers::Objects;
 
 /// The statement's catalog and environment, for all calls of the statement.
 #[derive(Debug)]
@@ -209,5 +210,31 @@ impl ScalarUDFImpl for Call {
         }
         let values = (0..rows).map(value).collect::<Result<Vec<_>>>()?;
         Ok(ColumnarValue::Array(ScalarValue::iter_to_array(values)?))
+    }
+}
+
+pub(super) type Run = fn(&Context, &Arguments) -> Result<Value, SqlError>;
+
+/// A function that returns NULL if an argument is NULL. Only the first `least` arguments are required.
+pub(super) const fn strict(
+    name: &'static str,
+    parameters: &'static [Parameter],
+    least: usize,
+    gives: Gives,
+    run: Run,
+) -> Function {
+    Function { name, parameters, least, gives, is_strict: true, run }
+}
+
+/// The OID of an object that is given as OID or by name.
+pub(super) fn object(
+    context: &Context,
+    arguments: &Arguments,
+    place: usize,
+    catalog_type: CatalogType,
+) -> Result<Option<u32>, SqlError> {
+    match arguments.text(place) {
+        Some(name) => context.objects.find(catalog_type, name).map(Some),
+        None => Ok(arguments.oid(place)),
     }
 }

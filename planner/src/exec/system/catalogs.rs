@@ -5,6 +5,9 @@ use meridian_proto::role::{BOOTSTRAP, DATABASE_OID, ObjectClass};
 use meridian_proto::workspace::workspace_of;
 
 use super::code::PG_PROC;
+use super::constants::{
+    EXTENSION, EXTENSION_ABOUT, EXTENSION_OID, EXTENSION_VERSION, PG_CLASS, PG_EXTENSION, PG_NAMESPACE,
+};
 use super::fixed::functions;
 use super::relations::{ColumnRow, RelationKind, RelationRow, built_in, of_statement, schema_oid, schemas};
 use super::types::type_row;
@@ -17,19 +20,10 @@ use crate::exec::cluster_views::MERIDIAN_INFORMATION;
 /// OIDs of the access methods of tables and indexes in `pg_am`.
 const HEAP: u32 = 2;
 const BTREE: u32 = 403;
-pub(crate) const EXTENSION: &str = "timescaledb";
-pub(super) const EXTENSION_OID: u32 = 15_803;
-/// TimescaleDB's last release with distributed hypertables, whose functions and views we provide.
-pub(super) const EXTENSION_VERSION: &str = "2.13.1";
-pub(super) const EXTENSION_ABOUT: &str = "Enables scalable inserts and complex queries for time-series data";
 /// Schema of the tables that the gateway keeps for itself.
 const OWN_SCHEMA: &str = "_meridian";
 /// Number of the encoding UTF8, as in `pg_encoding_to_char`.
 const UTF8: i32 = 6;
-/// OIDs of catalogs. Together with an object's own OID they identify the object.
-pub(super) const PG_CLASS: u32 = 1259;
-const PG_EXTENSION: u32 = 3079;
-const PG_NAMESPACE: u32 = 2615;
 /// Maximum number of columns of a table in PostgreSQL.
 const COLUMNS_MAX: u32 = 1600;
 const ROW_ESTIMATE_UNKNOWN: i64 = -1;

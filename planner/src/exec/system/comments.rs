@@ -8,14 +8,13 @@ use meridian_proto::role::PUBLIC_SCHEMA_OID;
 use meridian_proto::{ColumnId, TableId};
 
 use super::code::{PG_PROC, PG_TRIGGER};
+use super::constants::{PG_CLASS, PG_NAMESPACE};
 use super::values::Named;
 use crate::exec::catalog::StatementCatalog;
 
 /// OIDs of the catalogs that list the commented objects.
 const PG_TYPE: u32 = 1247;
-const PG_CLASS: u32 = 1259;
 const PG_CONSTRAINT: u32 = 2606;
-const PG_NAMESPACE: u32 = 2615;
 
 pub(super) fn rows(catalog: &StatementCatalog) -> Vec<Named> {
     let classes = classes(catalog);

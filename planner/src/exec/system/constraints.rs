@@ -8,10 +8,10 @@ use meridian_proto::catalog::Table;
 use meridian_proto::constraint::{Constraint, ConstraintKind, ForeignKey, ReferenceAction, Timing};
 use meridian_proto::{ColumnId, TableId};
 
-use super::information_schema::yes_or_no;
 use super::relations::{is_index, schemas};
 use super::values::{Named, Value};
 use crate::exec::catalog::StatementCatalog;
+use crate::exec::system::values::yes_or_no;
 
 /// A constraint with what it stands in.
 struct Held<'a> {

@@ -7,7 +7,7 @@ use std::ops::ControlFlow;
 use meridian_proto::constraint::{Constraint, ConstraintKind};
 use meridian_proto::object::ObjectKind;
 
-use super::catalogs::{PG_CLASS, default_oid};
+use super::catalogs::default_oid;
 use super::code::{PG_PROC, PG_TRIGGER};
 use super::objects::StatementObjects;
 use super::policy_rules::{self, Rule};
@@ -16,6 +16,7 @@ use super::values::Named;
 use crate::catalog_types::CatalogType;
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
 use crate::exec::code::lookup::definition_of;
+use crate::exec::system::constants::PG_CLASS;
 use crate::sql::code::calls::calls_in;
 use crate::sql::identifiers::Objects;
 use crate::sql::syntax::parse_query_text;

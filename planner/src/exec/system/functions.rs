@@ -11,7 +11,7 @@ use meridian_proto::workspace::workspace_of;
 use super::call::Gives::{Flag as GivesFlag, Integer, Of, Text as GivesText, Texts, Time};
 use super::call::Parameter::{Flag, Number, Object, Text};
 use super::call::{Arguments, Context, Function, Parameter, of_statement};
-use super::catalogs::{EXTENSION_ABOUT, EXTENSION_OID};
+use super::call::{Run, object, strict};
 use super::fixed::FunctionRow;
 use super::objects::{StatementObjects, function_by_oid};
 use super::privileges::PRIVILEGES;
@@ -24,6 +24,8 @@ use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::actor::role_name;
 use crate::exec::catalog::StatementCatalog;
+use crate::exec::system::constants::EXTENSION_ABOUT;
+use crate::exec::system::constants::EXTENSION_OID;
 use crate::sql::environment::Environment;
 use crate::sql::identifiers::Objects;
 use crate::sql::tokens::{Cursor, tokenize};
@@ -36,19 +38,6 @@ pub(crate) fn find(name: &str, catalog: &StatementCatalog, environment: &Arc<Env
     let function = FUNCTIONS.iter().chain(PRIVILEGES).find(|function| function.name == name)?;
     let objects = StatementObjects::new(catalog.clone());
     Some(Arc::new(of_statement(function, Context { objects, environment: Arc::clone(environment) })))
-}
-
-type Run = fn(&Context, &Arguments) -> Result<Value, SqlError>;
-
-/// A function that returns NULL if an argument is NULL. Only the first `least` arguments are required.
-pub(super) const fn strict(
-    name: &'static str,
-    parameters: &'static [Parameter],
-    least: usize,
-    gives: super::call::Gives,
-    run: Run,
-) -> Function {
-    Function { name, parameters, least, gives, is_strict: true, run }
 }
 
 /// A function about objects that never exist here. Always returns NULL.
@@ -340,19 +329,6 @@ fn function_arguments<const WITH_DEFAULTS: bool>(context: &Context, arguments: &
         function.arguments.iter().enumerate().map(argument).collect::<Vec<_>>().join(", ")
     };
     Ok(arguments.oid(0).and_then(function_by_oid).map(list).into())
-}
-
-/// The OID of an object that is given as OID or by name.
-pub(super) fn object(
-    context: &Context,
-    arguments: &Arguments,
-    place: usize,
-    catalog_type: CatalogType,
-) -> Result<Option<u32>, SqlError> {
-    match arguments.text(place) {
-        Some(name) => context.objects.find(catalog_type, name).map(Some),
-        None => Ok(arguments.oid(place)),
-    }
 }
 
 /// The OID of the object with this name. Returns NULL where a cast would fail.

@@ -6,6 +6,7 @@ use meridian_proto::constraint::GeneratedKind;
 use super::relations::{ColumnRow, RelationRow, built_in, of_statement, schemas};
 use super::types::{numeric_limits, type_name, type_row};
 use super::values::Named;
+use super::values::yes_or_no;
 use super::views::view_query;
 use super::{constraints, roles, sequences};
 use crate::exec::catalog::StatementCatalog;
@@ -49,10 +50,6 @@ pub(super) fn rows(catalog: &StatementCatalog, view: &str) -> Option<Vec<Named>>
         ]],
         _ => return constraints::information(catalog, view).or_else(|| roles::information(catalog, view)),
     })
-}
-
-pub(super) fn yes_or_no(is: bool) -> &'static str {
-    if is { "YES" } else { "NO" }
 }
 
 fn schema(catalog: &StatementCatalog, oid: u32, name: &str) -> Named {

@@ -8,11 +8,12 @@ use meridian_proto::sqlstate::{INVALID_CATALOG_NAME, INVALID_PARAMETER_VALUE, UN
 use super::call::Gives::Flag;
 use super::call::Parameter::{Object, Text};
 use super::call::{Arguments, Context, Function, Parameter};
-use super::functions::{object, strict};
 use super::values::Value;
 use crate::catalog_types::CatalogType;
 use crate::error::SqlError;
 use crate::exec::actor::Actor;
+use crate::exec::system::call::object;
+use crate::exec::system::call::strict;
 use crate::sql::identifiers::Objects;
 
 /// Parameters of functions about one object. The role may be omitted.

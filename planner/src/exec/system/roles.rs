@@ -6,11 +6,11 @@ use std::sync::Arc;
 use meridian_proto::role::{Access, EVERYBODY, Membership, ObjectClass, PREDEFINED, Privileges, Role};
 use meridian_proto::{RoleId, TimeUs};
 
-use super::information_schema::yes_or_no;
 use super::relations::{RelationRow, schemas};
 use super::values::{Named, Value};
 use crate::exec::actor::{role_id, role_name};
 use crate::exec::catalog::StatementCatalog;
+use crate::exec::system::values::yes_or_no;
 
 /// What PostgreSQL shows in place of a password.
 const HIDDEN: &str = "********";

@@ -8,12 +8,12 @@ use meridian_proto::constraint::GeneratedKind;
 use meridian_proto::object::{Object, ObjectKind, Sequence};
 use meridian_proto::sqlstate::UNDEFINED_COLUMN;
 
-use super::catalogs::PG_CLASS;
-use super::information_schema::yes_or_no;
 use super::roles;
 use super::values::Named;
 use crate::error::SqlError;
 use crate::exec::catalog::StatementCatalog;
+use crate::exec::system::constants::PG_CLASS;
+use crate::exec::system::values::yes_or_no;
 
 /// OID of bigint, which all sequences count in.
 const BIGINT: u32 = 20;

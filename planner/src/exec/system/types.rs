@@ -1,6 +1,5 @@
-//! Types by OID: the types of catalog columns, and the names that `format_type` returns.
+//! Types by OID: the names that `format_type` returns.
 
-use arrow::datatypes::{DataType, Field};
 use meridian_hyperfunctions::quote_identifier;
 use meridian_proto::SqlType;
 use meridian_proto::modifier::Modifier;
@@ -11,52 +10,6 @@ use crate::error::SqlError;
 use crate::sql::missing::unknown_type;
 use crate::sql::syntax::parse_expression;
 use crate::sql::types::sql_type;
-
-/// The type of a column in a catalog.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum ColumnType {
-    Sql(SqlType),
-    Catalog(CatalogType),
-}
-
-impl ColumnType {
-    /// Finds a type by its name in `pg_type`.
-    pub(super) fn parse(name: &str) -> Option<Self> {
-        let catalog_type = match name {
-            "char" => Some(CatalogType::Char),
-            "_oid" => Some(CatalogType::OidArray),
-            name => CatalogType::parse(name),
-        };
-        if let Some(catalog_type) = catalog_type {
-            return Some(Self::Catalog(catalog_type));
-        }
-        match name.strip_prefix('_') {
-            Some(element) => SqlType::parse(element).map(|element| Self::Sql(SqlType::Array(Box::new(element)))),
-            None => SqlType::parse(name).map(Self::Sql),
-        }
-    }
-
-    pub(super) fn field(&self, name: &str, nullable: bool) -> Field {
-        match self {
-            Self::Sql(sql_type) => sql_type.field(name, nullable),
-            Self::Catalog(catalog_type) => catalog_type.field(name, nullable),
-        }
-    }
-
-    pub(super) fn arrow(&self) -> DataType {
-        match self {
-            Self::Sql(sql_type) => sql_type.arrow(),
-            Self::Catalog(catalog_type) => catalog_type.arrow(),
-        }
-    }
-
-    pub(super) fn oid(&self) -> u32 {
-        match self {
-            Self::Sql(sql_type) => sql_type.oid(),
-            Self::Catalog(catalog_type) => catalog_type.oid(),
-        }
-    }
-}
 
 /// The row of a type in `pg_type`.
 pub(super) fn type_row(oid: u32) -> Option<&'static TypeRow> {

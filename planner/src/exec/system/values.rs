@@ -124,3 +124,7 @@ pub(super) fn batch(definition: &Definition, rows: &[Named]) -> Result<RecordBat
     let columns = definition.columns.iter().map(column).collect::<Result<_>>()?;
     Ok(RecordBatch::try_new(Arc::clone(&definition.arrow), columns)?)
 }
+
+pub(super) fn yes_or_no(is: bool) -> &'static str {
+    if is { "YES" } else { "NO" }
+}

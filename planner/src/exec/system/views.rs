@@ -4,11 +4,12 @@ use chrono::Utc;
 use meridian_proto::object::ObjectKind;
 use meridian_proto::zone::{Database, Zone};
 
-use super::catalogs::{EXTENSION, EXTENSION_VERSION};
 use super::relations::{RelationKind, RelationRow, built_in, of_statement};
 use super::values::{Named, Value};
 use crate::activity::{Kept, KeptKind};
 use crate::exec::catalog::{PUBLIC, StatementCatalog};
+use crate::exec::system::constants::EXTENSION;
+use crate::exec::system::constants::EXTENSION_VERSION;
 use crate::settings::listing::Listed;
 use crate::sql::name::Name;
 use crate::sql::views::map_relations;

@@ -18,9 +18,9 @@ use crate::sql::bucketed::BucketedQuery;
 use crate::sql::constraints::SpecKind;
 use crate::sql::continuous::AggregateChange;
 use crate::sql::name::Name;
+use crate::sql::statement::AlterCompression;
 use crate::sql::statement::CompressionOptions;
 use crate::sql::statement::ObjectChange;
-use crate::sql::statement::AlterCompression;
 use crate::sql::syntax::parse_query_text;
 use crate::sql::table_change::TableAction;
 
